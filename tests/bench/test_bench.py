@@ -1,4 +1,4 @@
-"""`bench`: that each row still runs and the figures come out; never what they are."""
+"""Each benchmark runs and produces figures. No test depends on how fast anything is."""
 
 from __future__ import annotations
 
@@ -62,8 +62,8 @@ def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Serve
 
 
 @pytest.mark.long
-def test_a_process_of_its_own(server: runs.Server):
-    """When a row is measured as `bench` does it, its figures should come out of the process that did."""
+def test_benchmark_subprocess_returns_its_figures(server: runs.Server):
+    """When a benchmark runs in a subprocess, it should return the figures for the sync and for each event rate."""
     figures = runs.measure(TABLE[1], server, 30, [[500, 10], [2000, 40]])
     assert set(figures) == {"objects", "500", "2000"}
     assert 0 < figures["2000"]["median_ms"] <= figures["2000"]["p99_ms"]
@@ -71,7 +71,7 @@ def test_a_process_of_its_own(server: runs.Server):
 
 @pytest.mark.long
 @pytest.mark.parametrize("row", [busy(IN_THREAD[0]), *IN_THREAD[1:]], ids=lambda row: row.spec["way"])
-def test_programs_without_an_event_loop(row: Row, server: runs.Server):
+def test_threaded_caches_report_sync_memory_and_latency(row: Row, server: runs.Server):
     """When a cache in a thread is measured, it should report its sync, its adds, its memory and its latency."""
     pytest.importorskip("kubernetes.informer")
     figures = runs.measure(row, server, 30, [[500, 10]])
@@ -114,7 +114,7 @@ def wire(server: runs.Server) -> Iterator[Wire]:
         yield connection
 
 
-def test_the_server_writes_as_a_real_one(wire: Wire):
+def test_server_frames_a_list_like_a_real_api_server(wire: Wire):
     """When a list is asked for, it should come in records of 4 kB and chunks of 2 kB, and be the same text when compressed."""
     texts = []
     for headers in ([], ["Accept-Encoding: gzip"]):
@@ -143,7 +143,9 @@ def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
 
 
 @pytest.mark.parametrize("what", ["reads", "quarantined", "evictions", "controller"])
-def test_costs_per_call(what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
+def test_every_measured_call_has_a_figure(
+    what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+):
     """When calls are measured, each should have a figure."""
     monkeypatch.setattr(reads, "per_call", partial(reads.per_call, seconds=0.0))
     log = logging.getLogger("informer")  # which a row changes, whose process usually ends with it
@@ -169,7 +171,7 @@ def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypa
 
 
 def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: runs.Server):
-    """When the machine gets slower from round to round, a ratio should be that of neighbours."""
+    """When the machine slows down between rounds, it should compute each ratio from measurements of the same round."""
     seconds = iter([1.0, 2.0, 10.0, 20.0, 100.0, 400.0])
     monkeypatch.setattr(runs, "measure", lambda *_: {"objects": {"cpu_us": next(seconds)}})
     ours, theirs = runs.compare([Row("ours", peer="theirs"), Row("theirs")], objects=1, bursts=[], runs=3)
@@ -177,7 +179,7 @@ def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: 
     assert theirs == {"row": "theirs", "objects": {"cpu_us": 20.0}}
 
 
-def test_what_client_go_prints():
+def test_client_go_output_is_parsed_per_object_and_event():
     """When client-go has run, its figures should be per object and per event."""
     output = (
         "mode=typed strip=false proto=true n=1000 sync_s=0.2 handlers_s=0.3 cpu_user=0.04 cpu_sys=0.02 cpu=0.0625"
@@ -189,7 +191,7 @@ def test_what_client_go_prints():
     assert figures["events"] == {"cpu_us": 199.2, "seconds": 1.175}
 
 
-def test_delays():
+def test_latency_is_computed_per_resource_version():
     """When versions were written and handled at known times, the delays should be those of each version."""
     written = {f"{number}": number / 100 for number in range(200)}
     handled = {f"{number}": number / 100 + number / 1e3 for number in range(101)}
@@ -211,8 +213,10 @@ def test_a_part_is_measured_and_the_others_are_kept(tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.parametrize("form", [PODS, PODS_METADATA, WORKLOADS])
-def test_objects_are_readable(form: Any):
-    """When an object is made, it should be the one of that number, as large as all others."""
+def test_generated_objects_parse_and_have_equal_size(form: Any):
+    """When an object is generated from a number, it should have that number's name and UID, and the same size as all
+    others.
+    """
     for number in (0, 7, 499_999):
         obj = KubeObject.parse(form.item.fill(number, FIRST_VERSION))
         assert (obj.name, obj.namespace) == (name(number), namespace(number))
@@ -220,8 +224,8 @@ def test_objects_are_readable(form: Any):
         assert len(obj.raw) == form.item.size
 
 
-def test_protobuf_says_how_long_it_is():
-    """When a list is written in protobuf, the length that stands before it should be its own."""
+def test_protobuf_length_prefixes_are_correct():
+    """When a list or an event is encoded in protobuf, its length prefix should match its size."""
     before, _ = PODS_PROTOBUF.around(300, {"resourceVersion": "7"})
     size = 300 * len(PODS_PROTOBUF.item.fill(3, FIRST_VERSION)) + len(before[before.index(b"\n\x07\n\x00") :])
     assert before.startswith(b"k8s\0")
@@ -238,7 +242,7 @@ def result(row: str) -> dict[str, Any]:
     return {"row": row, "objects": costs, "500": events, "2000": events}
 
 
-def test_report():
+def test_report_has_a_line_for_every_row():
     """When results are shown, there should be a line for each row, left out or not."""
     machine = {
         "release": "1.0", "processor": "P", "cores": 2, "python": "3.11", "versions": "x 1", "date": "2026-01-01",
@@ -271,7 +275,7 @@ def test_the_page_shows_what_was_measured():
         assert path.read_text() == content, "run `python -m tests.bench.page`"
 
 
-def test_chart():
+def test_chart_bars_are_proportional_to_the_results():
     """When results are drawn, each bar should be as long as its number says, and rows that were left out be missing."""
     name = "pods: informer"
     rows = [result(name), {"row": "pods: client-go, typed, protobuf", "left_out": "not here"}]
@@ -283,7 +287,7 @@ def test_chart():
 
 @pytest.mark.long
 @pytest.mark.real_time
-def test_models(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_model_benchmark_updates_only_its_section_of_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """When models are measured, the page should get a row that has the peer's figures, and keep its other text."""
     (tmp_path / "performance.md").write_text("before\n<!-- models -->\nold\n<!-- end of the models -->\nafter")
     monkeypatch.setattr(models, "per_call", lambda call: bool(call()))

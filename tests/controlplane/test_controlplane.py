@@ -1,4 +1,4 @@
-"""What needs no Kubernetes: the programs here are stand-ins."""
+"""Starting and cleaning up the test control plane, with stubs in place of etcd and the API server."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
-def test_nothing_installed(tmp_path: Path, programs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_program_error_says_what_to_install(
+    tmp_path: Path, programs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When a program is missing and micromamba too, it should say in one line what to install."""
     (programs / "etcd").unlink()
     (programs / "openssl").symlink_to(shutil.which("openssl"))
@@ -53,7 +55,7 @@ def test_nothing_installed(tmp_path: Path, programs: Path, monkeypatch: pytest.M
 
 @pytest.mark.long
 @pytest.mark.usefixtures("programs")
-def test_a_failed_start(tmp_path: Path) -> None:
+def test_failed_start_shows_the_log_and_stops_etcd(tmp_path: Path) -> None:
     """When the API server exits, it should show its log and leave no etcd behind."""
     with pytest.raises(RuntimeError, match="apiserver has exited; its log ends with:\nunknown flag"):
         controlplane.start(tmp_path)
@@ -61,8 +63,10 @@ def test_a_failed_start(tmp_path: Path) -> None:
     assert not controlplane._runs(tmp_path, "etcd")
 
 
-def test_a_killed_owner() -> None:
-    """When the process that has a control plane is killed, it should go too, with its data."""
+def test_control_plane_is_removed_when_its_owner_is_killed() -> None:
+    """When the process that started a control plane is killed, the control plane should stop and its data should be
+    deleted.
+    """
     program = """
 import os
 from tests import controlplane

@@ -65,7 +65,7 @@ async def apps_on_the_node(scene: Scene) -> list[str]:
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-async def test_graceful_termination(scene: Scene, program: str) -> None:
+async def test_drain_waits_for_graceful_termination(scene: Scene, program: str) -> None:
     """When pods have a preStop hook, ignore the stop signal, have a sidecar or belong to a Job, it should let each
     terminate in its own way, and return only after all are gone.
     """
@@ -90,7 +90,7 @@ async def test_graceful_termination(scene: Scene, program: str) -> None:
     assert finished_at["sidecar"] >= finished_at["main"]
 
 
-async def test_a_static_pod(scene: Scene) -> None:
+async def test_static_pod_keeps_running(scene: Scene) -> None:
     """When a node has a static pod, it should succeed and leave the pod running, as kubectl does."""
     pod = {"apiVersion": "v1", "kind": "Pod", **template(scene, "static", container(scene, STOPS), affinity=None)}
     pod["metadata"] |= {"name": "static", "namespace": scene.namespace}
@@ -102,7 +102,7 @@ async def test_a_static_pod(scene: Scene) -> None:
             assert (outcome.code, after["metadata"]) == (0, before["metadata"]), outcome
 
 
-async def test_a_dead_node_under_a_budget(scene: Scene) -> None:
+async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene: Scene) -> None:
     """When a dead node has all pods of a PDB, it should be blocked as kubectl is. Once the PDB lets unhealthy pods go,
     it should report them as unconfirmed, whereas kubectl waits until its timeout.
     """
@@ -130,7 +130,7 @@ async def test_a_dead_node_under_a_budget(scene: Scene) -> None:
         assert await apps_on_the_node(scene) == ["web", "web"]
 
 
-async def test_a_pod_that_is_already_terminating(scene: Scene) -> None:
+async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Scene) -> None:
     """When a pod ignores the stop signal and is terminating with a long grace period, a shorter one should not end it.
     It should time out, say why, and offer to uncordon only the node that it cordoned itself.
     """
@@ -150,7 +150,7 @@ async def test_a_pod_that_is_already_terminating(scene: Scene) -> None:
     assert outcome.stderr.splitlines()[-1].endswith(f"--kubeconfig={scene.cluster.kubeconfig} {node}")
 
 
-async def test_crash_looping_pods_under_a_budget(scene: Scene) -> None:
+async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene) -> None:
     """When a PDB blocks one ready and two crash-looping pods, it should name the policy that releases the latter."""
     await replica_set(scene, "web", container(scene, STOPS))
     (ready,) = await scene.ready_pods("web")

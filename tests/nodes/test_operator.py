@@ -82,7 +82,7 @@ async def reconciles(scene: Scene, website: str) -> None:
     await eventually(written)
 
 
-async def test_a_rollout(scene: Scene, manifest: list[Object]) -> None:
+async def test_rollout_releases_the_lease_and_exits_cleanly(scene: Scene, manifest: list[Object]) -> None:
     """When two unprivileged replicas are deployed and then replaced, it should reconcile with the generated role, and
     each old replica should exit cleanly after the leader has released the Lease.
     """
@@ -112,7 +112,7 @@ async def test_a_rollout(scene: Scene, manifest: list[Object]) -> None:
         assert "Traceback" not in log
 
 
-async def test_the_node_of_the_leader_fails(scene: Scene, manifest: list[Object]) -> None:
+async def test_standby_takes_over_when_the_leaders_node_fails(scene: Scene, manifest: list[Object]) -> None:
     """When the leader's node loses power, it should reconcile again in the standby replica."""
     pods = await deploy_two_replicas(scene, manifest)
     await reconciles(scene, "before")
@@ -129,7 +129,7 @@ async def test_the_node_of_the_leader_fails(scene: Scene, manifest: list[Object]
     assert "" not in [holder(event["object"]) for event in events], "the leader had time to release the Lease"
 
 
-async def test_deleted_while_importing(scene: Scene, manifest: list[Object]) -> None:
+async def test_pod_deleted_during_startup_exits_without_taking_the_lease(scene: Scene, manifest: list[Object]) -> None:
     """When a pod is deleted before its Manager has started, it should exit without being killed or taking the Lease."""
     # The program waits for the stop signal as a slow import would. It continues after 15 s of the 30 s grace period.
     slow_start = "import time; print('importing', flush=True); time.sleep(15); exec(open('/main.py').read())"

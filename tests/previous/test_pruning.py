@@ -30,7 +30,7 @@ RELEASE = {
         ("def test_it(monkeypatch): monkeypatch.setattr('informer.cache.SIZE', 1)", False),
     ],
 )
-def test_pruning(tmp_path, module, is_kept):
+def test_only_tests_that_use_internal_names_are_pruned(tmp_path, module, is_kept):
     """When a test reaches an internal name in any way, it should be removed, and no import of that name should stay."""
     for name, text in (RELEASE | {"tests/test_it.py": module}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

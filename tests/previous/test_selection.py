@@ -11,7 +11,7 @@ class OwnError(ValueError):
 
 
 @pytest.mark.parametrize("kind", [TypeError, ValueError, RuntimeError])
-def test_a_reworded_programming_mistake(kind):
+def test_message_of_a_programming_mistake_may_change(kind):
     """When a built-in exception for a programming mistake has another text, the test should pass."""
     with raises_in_any_wording(kind, match="old") as raised:
         raise kind("new")
@@ -21,7 +21,7 @@ def test_a_reworded_programming_mistake(kind):
 @pytest.mark.parametrize(
     ("expected", "raised"), [(ValueError, OwnError), (InformerError, InformerError), (KeyError, KeyError)]
 )
-def test_any_other_exception(expected, raised):
+def test_message_of_any_other_exception_must_match(expected, raised):
     """When any other exception has another text, even a subclass of those types, the test should fail."""
     with raises_in_any_wording(expected, match="old"):
         raise raised("old")

@@ -70,7 +70,9 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
 
 
 @pytest.mark.parametrize("source", SOURCES)
-def test_the_demo(install: Callable[[str], Path], source: str, tmp_path: Path) -> None:
+def test_installed_package_is_typed_and_runs_the_demo(
+    install: Callable[[str], Path], source: str, tmp_path: Path
+) -> None:
     """When the package is installed, both imports should come from there with their types, and both commands run the demo."""
     programs = install(source)
     for name in ("informer", "eviction"):
@@ -81,9 +83,11 @@ def test_the_demo(install: Callable[[str], Path], source: str, tmp_path: Path) -
     assert "kubectl patch" in run(programs / "kube-informer", "demo", cwd=tmp_path)
 
 
-async def test_the_operator(install: Callable[[str], Path], core: Cluster, tmp_path: Path) -> None:
-    """When the manual's operator runs, it should serve the good Websites, withhold a bad one until the logged command has run,
-    and have a ConfigMap deleted with its Website.
+async def test_installed_package_runs_the_documented_operator(
+    install: Callable[[str], Path], core: Cluster, tmp_path: Path
+) -> None:
+    """When the documented operator runs, it should reconcile valid Websites, quarantine an invalid Website until the
+    logged command has run, and have each ConfigMap deleted with its Website.
     """
     crd = yaml.safe_load((DOCS / "examples" / "websites.crd.yaml").read_text())
     await core.lock(crd["metadata"]["name"])

@@ -1,4 +1,4 @@
-"""Who may ask, and how much at once: permissions withdrawn, tokens and certificates rotated, a server that is overloaded."""
+"""Informers under revoked RBAC permissions, rotated credentials and an overloaded API server."""
 
 from __future__ import annotations
 
@@ -85,8 +85,10 @@ async def put(cluster: Cluster, widgets: Resource, namespace: str, *names: str) 
 
 
 @pytest.mark.one_client
-async def test_permission_withdrawn_and_granted(cluster: Cluster) -> None:
-    """When a role is withdrawn and granted again, health should name the refusal, the store stay, and no LIST be needed."""
+async def test_watch_resumes_after_a_revoked_permission_is_restored(cluster: Cluster) -> None:
+    """When an RBAC permission is revoked and restored, it should report the 403, keep its cache, and resume without a
+    relist.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await put(cluster, widgets, namespace, "a", "b")
     api = Counting(await cluster.api_client("viewer-token"))
@@ -133,9 +135,11 @@ def admin_token(directory: Path) -> str:
     return line.partition(",")[0]
 
 
-async def test_rotated(server: OwnServer, cluster: Cluster) -> None:
-    """When a server is killed and comes back with another certificate and other tokens, who fetches the new token should go
-    on, and who has only the old one say so and keep what it knows.
+async def test_informer_recovers_from_token_rotation_only_with_the_new_token(
+    server: OwnServer, cluster: Cluster
+) -> None:
+    """When the server restarts with a new certificate and new tokens, it should recover if it fetches the new token,
+    and otherwise report the 401 and keep its cache.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await put(cluster, widgets, namespace, "a", "b")
@@ -192,8 +196,10 @@ async def hold(client: Any, resource: Resource) -> Any:
     )
 
 
-async def test_overloaded(cluster: Cluster) -> None:
-    """When a server refuses a user's LISTs with 429, a running informer should not notice, a new one say so, wait and sync."""
+async def test_rate_limited_lists_delay_only_new_informers(cluster: Cluster) -> None:
+    """When the server rejects a user's LISTs with 429, a running informer should stay live, and a new informer should
+    report the error and sync later.
+    """
     widgets, heavy, namespace = await cluster.widgets(), await cluster.widgets(), await cluster.namespace()
     await put(cluster, widgets, namespace, "a", "b")
     for number in range(16):

@@ -63,7 +63,7 @@ async def create(cluster, namespace, name):
     return await cluster.create(CONFIG_MAPS, {"metadata": {"name": name, "namespace": namespace}})
 
 
-async def test_restart(server, cluster, delays):
+async def test_calls_made_during_an_outage_finish_after_the_restart(server, cluster, delays):
     """When the server restarts, it should retry within max_backoff, and finish the calls that began in the outage."""
     first, second = await cluster.namespace(), await cluster.namespace()
     await create(cluster, first, "bad")
@@ -96,7 +96,7 @@ async def test_restart(server, cluster, delays):
         assert (maps.stopped(), factory.informers) == (None, [])
 
 
-async def test_compaction(server, cluster, delays):
+async def test_missed_deletion_is_reported_after_compaction(server, cluster, delays):
     """When a deletion is missed and compacted away, it should end the wait for it, and report the last cached state."""
     namespace = await cluster.namespace()
     old = await create(cluster, namespace, "goes")

@@ -77,7 +77,7 @@ async def gunicorn(core, worker, flags, **arguments):
     [("on-import", []), ("in-worker", WITH_HOOK)],
     ids=["without preload", "preload and a hook"],
 )
-async def test_gunicorn(core, namespace, worker, start, flags):
+async def test_gunicorn_worker_stays_up_to_date_between_requests(core, namespace, worker, start, flags):
     """When a factory starts in a gunicorn worker, it should keep its cache and handler up to date between requests."""
     patch_first = "yes" if flags and worker == "gevent" else ""
     async with gunicorn(core, worker, flags, NAMESPACE=namespace, START=start, PATCH_FIRST=patch_first) as get:
@@ -94,7 +94,7 @@ async def test_gunicorn(core, namespace, worker, start, flags):
 
 
 @pytest.mark.parametrize("worker", WORKERS)
-async def test_gunicorn_with_preload(core, namespace, worker):
+async def test_factory_started_in_the_gunicorn_master_is_stopped_in_workers(core, namespace, worker):
     """When a factory starts in gunicorn's master, it should tell the worker that it is stopped, and what to do."""
     async with gunicorn(core, worker, ["--preload"], NAMESPACE=namespace, START="on-import") as get:
         answer = await get()
@@ -102,7 +102,7 @@ async def test_gunicorn_with_preload(core, namespace, worker):
     assert "post_worker_init" in answer["error"]
 
 
-async def test_gevent_patches_too_late(core, namespace):
+async def test_late_gevent_patching_fails_the_worker_with_advice(core, namespace):
     """When gevent patches ssl after the official client was checked, it should fail the worker and say what to do."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         process = await start_gunicorn(core, "gevent", WITH_HOOK, listener, NAMESPACE=namespace, START="in-worker")
@@ -111,7 +111,7 @@ async def test_gevent_patches_too_late(core, namespace):
 
 
 @pytest.mark.parametrize("worker", WORKERS)
-async def test_application_of_the_guide(core, worker, tmp_path):
+async def test_documented_application_serves_a_new_namespace(core, worker, tmp_path):
     """When the guide's application runs with the guide's flags, it should serve a namespace that is created later."""
     (text,) = [text for text in blocks("blocking") if "def application(" in text]
     (tmp_path / "app.py").write_text(text)
@@ -161,7 +161,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
-async def test_multiprocessing(core, namespace, method, tmp_path):
+async def test_parent_and_child_factories_both_stay_up_to_date(core, namespace, method, tmp_path):
     """When a process with a factory starts a child with a factory of its own, it should keep both up to date."""
     (tmp_path / "program.py").write_text(PROGRAM)
     arguments = [tmp_path / "program.py", core.kubeconfig, namespace, method]

@@ -28,8 +28,8 @@ async def pool(core):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_drain_beside_an_informer(pool, kind):
-    """When a blocking drain moves pods under a budget, it should report each of them to a blocking handler."""
+async def test_blocking_handler_sees_the_pods_that_a_drain_evicts(pool, kind):
+    """When a blocking drain evicts pods that a PDB covers, a blocking handler should receive each deletion."""
     (node,) = await pool.nodes(1)
     await pool.app("web", 2)
     placed = await pool.pods(node)
@@ -55,7 +55,7 @@ async def test_drain_beside_an_informer(pool, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_forbidden(core, kind):
+async def test_forbidden_list_raises_without_a_timeout(core, kind):
     """When the client's account may not list pods, it should raise the server's 403 even without a timeout."""
     kubeconfig = await core.account()
 
@@ -67,8 +67,10 @@ async def test_forbidden(core, kind):
         await asyncio.to_thread(work)
 
 
-async def test_ctrl_c_during_a_drain(pool):
-    """When Ctrl-C interrupts the guide's drain, it should uncordon the node, and evict nothing once the budget allows."""
+async def test_ctrl_c_during_a_drain_uncordons_and_stops_evicting(pool):
+    """When Ctrl-C interrupts the guide's drain, it should uncordon the node, and evict nothing even if the PDB later
+    allows a disruption.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
     await pool.budget("web", 0)

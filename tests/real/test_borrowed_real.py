@@ -42,7 +42,7 @@ async def official_whoami(client):
     return await asyncio.to_thread(ask)
 
 
-async def test_the_same_user(core, path):
+async def test_borrowed_client_authenticates_as_the_same_user(core, path):
     """When a client has any kind of credentials, the server should see the same user as for the client's own request."""
     token = token_of(await core.account(may_read(CONFIG_MAPS)))
     path.with_name("token").write_text(token)
@@ -65,7 +65,7 @@ async def test_the_same_user(core, path):
     assert len(names) == 2
 
 
-async def test_impersonation(core):
+async def test_impersonation_headers_limit_the_permissions(core):
     """When an administrator's client starts to impersonate an account, it should have only that account's permissions."""
     async with open_sender(await core.account(may_read(CONFIG_MAPS))) as api:
         name = (await whoami(api))["username"]
@@ -81,7 +81,7 @@ async def test_impersonation(core):
             await ApiListerWatcher(api, SECRETS, namespace=namespace).list(ListOptions())
 
 
-async def test_a_refreshed_token(core, path):
+async def test_expired_plugin_token_is_refreshed(core, path):
     """When a plugin's token expires, the next request should carry the plugin's next token."""
     first, second = [token_of(await core.account(may_read(CONFIG_MAPS))) for _ in range(2)]
     plugin = Plugin(path.with_name("plugin"), token=first, expirationTimestamp="2000-01-01T00:00:00Z")

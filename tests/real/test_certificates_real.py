@@ -1,4 +1,4 @@
-"""Client certificates of real servers: one that expires under a running informer, one that nobody knows, and the page's way out."""
+"""Client certificates that expire, come from an unknown CA, or are renewed as the manual describes."""
 
 from __future__ import annotations
 
@@ -67,9 +67,11 @@ def authority_of(cluster: Cluster, directory: Path) -> Authority:
     return Authority(root, directory)
 
 
-async def test_a_certificate_that_expires(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When a certificate expires under running informers, who renews after a 401 should go on, and who does not say so, keep
-    what it knows, and go on once the client was renewed: from the last version, without another LIST.
+async def test_watch_resumes_after_an_expired_certificate_is_renewed(
+    core: Cluster, package: str, tmp_path: Path
+) -> None:
+    """When the client certificate expires, it should report the 401 and keep its cache until the certificate is
+    renewed, and then resume without a relist.
     """
     widgets, namespace = await core.widgets(), await core.namespace()
     for name in ("a", "b"):
@@ -116,8 +118,8 @@ async def test_a_certificate_that_expires(core: Cluster, package: str, tmp_path:
     assert any("401 Unauthorized" in text and "in a row" in text and "\n" not in text for text in outlet.texts)
 
 
-async def test_an_unknown_authority(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When a certificate is of an authority that the server does not know, it should be a 401, and not a broken connection."""
+async def test_certificate_from_an_unknown_ca_is_reported_as_401(core: Cluster, package: str, tmp_path: Path) -> None:
+    """When the server does not trust the client certificate's CA, it should report a 401 and not a connection error."""
     widgets, home = await core.widgets(), Home.make(tmp_path / "home", core)
     home.install(await asyncio.to_thread(lambda: Authority.create(tmp_path / "unknown").issue("nobody")))
     async with await open_configured(package, str(home.kubeconfig)) as api:
@@ -130,8 +132,8 @@ async def test_an_unknown_authority(core: Cluster, package: str, tmp_path: Path)
             await seen.in_step(core.client)
 
 
-async def test_a_renewal_under_a_running_watch(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When the certificate is renewed in time, a watch of full length should reconnect by itself, without another LIST."""
+async def test_certificate_renewal_during_a_watch_needs_no_relist(core: Cluster, package: str, tmp_path: Path) -> None:
+    """When the certificate is renewed during a watch, it should keep receiving events without a relist."""
     widgets, namespace = await core.widgets(), await core.namespace()
     authority, home = authority_of(core, tmp_path / "authority"), Home.make(tmp_path / "home", core)
     home.install(authority.issue("first", subject="/O=system:masters"))

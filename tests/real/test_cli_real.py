@@ -35,8 +35,8 @@ async def run(kubeconfig: Path, capsys: pytest.CaptureFixture[str], *arguments: 
     return Outcome(code, found.out, found.err)
 
 
-async def test_names_of_a_custom_resource(cluster: Cluster) -> None:
-    """When a CRD is installed, every name that kubectl takes for it should lead to it, on servers old and new."""
+async def test_every_name_of_a_custom_resource_resolves(cluster: Cluster) -> None:
+    """When a CRD is installed, it should resolve every name that kubectl accepts for the resource."""
     resource = await cluster.widgets()
     full = f"widgets.{resource.group}"
     short = f"w{resource.group[1:9]}"
@@ -59,8 +59,8 @@ async def test_names_of_a_custom_resource(cluster: Cluster) -> None:
         await resolve(cluster.client, f"widgets.x.{resource.group}")
 
 
-async def test_names_of_built_in_kinds(core: Cluster) -> None:
-    """When a kind is built in, its plural, singular, kind and short name should lead to it."""
+async def test_names_of_built_in_kinds_resolve(core: Cluster) -> None:
+    """When given the plural, kind or short name of a built-in resource, it should resolve the resource."""
     expected = {
         "po": "pods.v1",
         "Pod": "pods.v1",
@@ -73,16 +73,18 @@ async def test_names_of_built_in_kinds(core: Cluster) -> None:
         assert str(await resolve(core.client, name)) == full
 
 
-async def test_a_name_of_two_kinds(old: Cluster) -> None:
-    """When an old server has a kind in two groups, its short name should be refused with both full names."""
+async def test_ambiguous_short_name_is_rejected(old: Cluster) -> None:
+    """When an old server has a kind in two API groups, it should reject the short name and list both full names."""
     with pytest.raises(
         CommandError, match="use one of these full names: ingresses.v1.networking.k8s.io, ingresses.v1beta1.extensions"
     ):
         await resolve(old.client, "ing")
 
 
-async def test_scan(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a real cluster holds a bad object, the scan should find it, and its command should fix it."""
+async def test_scan_finds_an_invalid_object_and_its_command_fixes_it(
+    core: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When the cluster has an invalid object, the scan should find it and print a command that fixes it."""
     resource = await core.widgets()
     await core.discovered(resource)
     namespace = await core.namespace()
@@ -98,8 +100,12 @@ async def test_scan(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert (found.code, json.loads(found.out)["checked"]) == (0, 2)
 
 
-async def test_scan_of_node_pools(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When the published NodePool CRD is in the cluster, its schema should be usable as it is, and rules be made for it."""
+async def test_scan_uses_the_nodepool_schema_and_prints_valid_rules(
+    core: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When the published NodePool CRD is installed, it should scan with its schema, and print validation rules that the
+    server accepts.
+    """
     pytest.importorskip("jsonschema")
     await core.discovered(await core.nodepools())
     arguments = ("scan", "nodepools.hypershift.openshift.io", "-A", "--check", "duration:spec.nodeDrainTimeout")
@@ -112,8 +118,12 @@ async def test_scan_of_node_pools(core: Cluster, capsys: pytest.CaptureFixture[s
     assert "nodepools.hypershift.openshift.io patched\n" in await core.shell(command.lstrip("# "))
 
 
-async def test_credentials(core: Cluster, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    """When the user has a token, no rights, or an exec plugin, that is what the server should see."""
+async def test_scan_uses_the_credentials_of_the_kubeconfig(
+    core: Cluster, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    """When the kubeconfig has a token or an exec plugin, it should authenticate with it, and report missing RBAC
+    permissions in one line.
+    """
     reader = await core.account(may_read(Resource.parse("pods.v1")))
     assert (await run(reader, capsys, "scan", "pods")).code == 0
     refused = await run(await core.account(), capsys, "scan", "pods", "-A")
@@ -137,8 +147,8 @@ async def test_credentials(core: Cluster, capsys: pytest.CaptureFixture[str], tm
     assert await execute(parse(["scan", "po", "--kubeconfig", str(file), "--context", "plugin"])) == 0
 
 
-async def test_watch(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a real cluster changes, the watch should say so line by line."""
+async def test_watch_prints_a_line_for_each_change(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    """When an object is added, quarantined, fixed and deleted, it should print a line for each change."""
     resource = await core.widgets()
     await core.discovered(resource)
     namespace = await core.namespace()

@@ -75,7 +75,7 @@ class SmallPages:
 
 
 @without_watch_cache
-async def test_compaction_while_listing(server: OwnServer, cluster: Cluster) -> None:
+async def test_compaction_between_pages_restarts_the_list(server: OwnServer, cluster: Cluster) -> None:
     """When etcd is compacted between the pages of a LIST, it should list again and have every object once."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     for number in range(5):
@@ -102,7 +102,7 @@ async def test_compaction_while_listing(server: OwnServer, cluster: Cluster) -> 
 
 
 @without_watch_cache
-async def test_expired_token(server: OwnServer, cluster: Cluster) -> None:
+async def test_compacted_continue_token_raises_an_expired_error(server: OwnServer, cluster: Cluster) -> None:
     """When the snapshot behind a continue token was compacted away, it should be an ApiError that says `expired`."""
     source = ApiListerWatcher(cluster.client, NAMESPACES)
     for _ in range(2):
@@ -115,7 +115,7 @@ async def test_expired_token(server: OwnServer, cluster: Cluster) -> None:
     assert (caught.value.status, caught.value.expired) == (410, True)
 
 
-async def test_too_old(server: OwnServer, cluster: Cluster) -> None:
+async def test_watch_from_a_compacted_version_raises_an_expired_error(server: OwnServer, cluster: Cluster) -> None:
     """When the version of a watch was compacted away, it should be an ApiError that says `expired`."""
     source = ApiListerWatcher(cluster.client, await cluster.widgets())
     await server.api.compact()
@@ -128,8 +128,8 @@ async def test_too_old(server: OwnServer, cluster: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_outage(server: OwnServer, cluster: Cluster) -> None:
-    """When the server restarts and forgets old versions meanwhile, handlers should get what they missed, nothing else."""
+async def test_handlers_receive_only_the_changes_missed_in_an_outage(server: OwnServer, cluster: Cluster) -> None:
+    """When etcd is compacted during an outage, handlers should receive exactly the changes that they missed."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     for name in ("stays", "changes", "goes"):
         await cluster.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": {"n": 1}})

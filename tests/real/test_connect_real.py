@@ -1,4 +1,4 @@
-"""`informer.connect` against real servers, which say whose rights count, and against the real kubectl."""
+"""`informer.connect` on real API servers, which report the authenticated user, compared with kubectl."""
 
 from __future__ import annotations
 
@@ -60,8 +60,10 @@ async def whoami(api: Any) -> Any:
     return json.loads(await request(api, "POST", path, body={}, timeout=GIVE_UP_SECONDS))["status"]["userInfo"]
 
 
-async def test_impersonation(core: Cluster, path: Path) -> None:
-    """When an administrator's kubeconfig impersonates an account, it should have that account's rights and no others."""
+async def test_impersonation_in_the_kubeconfig_limits_the_permissions(core: Cluster, path: Path) -> None:
+    """When an administrator's kubeconfig impersonates a service account, it should have only that account's RBAC
+    permissions.
+    """
     leases = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["get", "create", "update"]}
     async with connect(await core.account(leases, may_read(CONFIG_MAPS))) as api:
         name = (await whoami(api))["username"]
@@ -79,8 +81,8 @@ async def test_impersonation(core: Cluster, path: Path) -> None:
         assert f'User "{name}" cannot watch' in (await refused.json())["message"]
 
 
-async def test_revoked_tokens(core: Cluster, path: Path) -> None:
-    """When the server revokes the token of a file and of a plugin, it should go on with the next one and fail no request."""
+async def test_revoked_token_is_replaced_without_a_failed_request(core: Cluster, path: Path) -> None:
+    """When a token from a file or an exec plugin is revoked, it should load the next token without failing a request."""
     namespace = await core.namespace()
     accounts = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
     await core.create(accounts, {"metadata": {"name": "robot", "namespace": namespace}})
@@ -107,8 +109,10 @@ async def test_revoked_tokens(core: Cluster, path: Path) -> None:
     assert (len(plugin.calls), len(admin.calls)) == (2, 0)
 
 
-async def test_certificates_of_a_plugin(cluster: Cluster, path: Path) -> None:
-    """When a plugin's certificate is refused or expires, it should use the next one, and a running watch should stay open."""
+async def test_plugin_certificate_is_replaced_without_closing_watches(cluster: Cluster, path: Path) -> None:
+    """When an exec plugin's certificate is rejected or expires, it should fetch a new certificate and keep running
+    watches open.
+    """
     authority = authority_of(cluster, path.with_name("authority"))
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
 
@@ -132,8 +136,8 @@ async def test_certificates_of_a_plugin(cluster: Cluster, path: Path) -> None:
 
 
 @pytest.mark.parametrize("provide", [True, False])
-async def test_cluster_info(core: Cluster, path: Path, provide: bool) -> None:
-    """When a plugin asks for the cluster, or does not, it should be told exactly what kubectl tells it."""
+async def test_plugin_receives_the_same_input_as_from_kubectl(core: Cluster, path: Path, provide: bool) -> None:
+    """When an exec plugin runs with or without `provideClusterInfo`, it should receive the same input as from kubectl."""
     plugin = Plugin(path.with_name("plugin"), token="viewer-token")
     plugin.user["exec"]["provideClusterInfo"] = provide
     cluster = entry(core, "cluster") | {"certificate-authority": "ca", "tls-server-name": "localhost"}
@@ -239,8 +243,12 @@ async def target_of_kubectl(flags: list[str], context: str | None) -> tuple[str,
     )
 
 
-async def test_generated_kubeconfigs(core: Cluster, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When kubeconfigs are of any kind, it should reach kubectl's cluster as kubectl's user, or else say in one line why not."""
+async def test_generated_kubeconfigs_resolve_as_in_kubectl(
+    core: Cluster, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When kubeconfigs are generated, it should select the same cluster and user as kubectl, or raise a one-line error
+    without secrets.
+    """
     home = path.parent
     generator = Generator(core, home, ["admin-token", "viewer-token", token_of(await core.account())])
     monkeypatch.chdir(home)

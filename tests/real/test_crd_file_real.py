@@ -45,8 +45,12 @@ spec:
 """
 
 
-async def test_scan_and_fix(core: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a status is bad, the command should fix it with or without a status subresource, and fail for a refused value."""
+async def test_fix_command_works_with_and_without_a_status_subresource(
+    core: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When a status is invalid, the command should fix it with or without a status subresource, and fail if the server
+    rejects the value.
+    """
     group, file = f"g{uuid.uuid4().hex[:10]}.kube-informer.test", tmp_path / "crds.yaml"
     kinds = {"plain": "{}", "split": "{status: {}}"}
     crds = "".join(CRD.replace("NAME", kind).replace("SUBRESOURCES", below) for kind, below in kinds.items())

@@ -31,7 +31,7 @@ async def place(core: Cluster) -> Place:
     return made
 
 
-async def test_the_program_of_the_page(core: Cluster, place: Place):
+async def test_documented_operator_keeps_the_desired_number_of_pods(core: Cluster, place: Place):
     """When the program of howto/create runs, it should keep the wanted number of pods, each owned by its object."""
     names = program("howto/create", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
@@ -58,7 +58,7 @@ async def test_the_program_of_the_page(core: Cluster, place: Place):
         await manager.stop()
 
 
-async def test_a_lost_response(core: Cluster, place: Place, monkeypatch):
+async def test_retry_after_a_lost_response_creates_no_duplicate(core: Cluster, place: Place, monkeypatch):
     """When the response to a create is lost, the retry should return the stored object and create no second one."""
     body, send = {"metadata": {"generateName": "c-"}, "data": {"a": "b"}}, Writer.send
 
@@ -79,7 +79,7 @@ async def test_a_lost_response(core: Cluster, place: Place, monkeypatch):
             await context.create(CONFIG_MAPS, {"metadata": {"name": made.name}})
 
 
-async def test_conditions_of_another_object(core: Cluster, place: Place):
+async def test_conditions_of_an_uncached_object_are_merged_by_type(core: Cluster, place: Place):
     """When conditions are set on an object that no cache has, they should be merged by type."""
     widgets = await core.widgets()
     await place.create(widgets, "w", spec={})
@@ -90,7 +90,7 @@ async def test_conditions_of_another_object(core: Cluster, place: Place):
     assert found == [("Ready", 1), ("Scaled", 1)]
 
 
-async def test_a_defaulted_rolling_update(core: Cluster, place: Place):
+async def test_switch_to_recreate_suggests_a_working_patch(core: Cluster, place: Place):
     """When the strategy changes to Recreate, the error should name a patch, after which the apply should succeed."""
     body = deployment(shop(replicas=0))
     recreating = body | {"spec": body["spec"] | {"strategy": {"type": "Recreate"}}}
@@ -103,8 +103,10 @@ async def test_a_defaulted_rolling_update(core: Cluster, place: Place):
         assert (await context.apply(DEPLOYMENTS, recreating))["spec"]["strategy"] == {"type": "Recreate"}
 
 
-async def test_an_object_without_managed_fields(core: Cluster, place: Place):
-    """When `value` becomes `valueFrom` in such an object, the error should name before-first-apply, and taking it should work."""
+async def test_error_suggests_before_first_apply_without_managed_fields(core: Cluster, place: Place):
+    """When `value` becomes `valueFrom` in an object without managedFields, the error should suggest taking the fields
+    of before-first-apply, and that should work.
+    """
     body = deployment(shop(replicas=0))
     await place.create(DEPLOYMENTS, "shop", spec=body["spec"])
     untracked = await place.patch(DEPLOYMENTS, "shop", {"metadata": {"managedFields": [{}]}})
@@ -117,8 +119,10 @@ async def test_an_object_without_managed_fields(core: Cluster, place: Place):
     assert container(result)["env"] == env
 
 
-async def test_a_pool_that_keeps_losing_workers(core: Cluster, place: Place, caplog):
-    """When workers of the page's program are deleted and fail at once, round after round, none should be slowed down."""
+async def test_repeatedly_replacing_pods_is_not_a_write_fight(core: Cluster, place: Place, caplog):
+    """When the documented operator's pods repeatedly fail or are deleted, it should replace them without reporting a
+    write fight.
+    """
     names = program("howto/create", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
     await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
@@ -150,8 +154,8 @@ async def test_a_pool_that_keeps_losing_workers(core: Cluster, place: Place, cap
     assert "keeps repeating" not in caplog.text
 
 
-async def test_names_that_are_taken(core: Cluster, place: Place, monkeypatch):
-    """When a name beside generateName is taken, it should raise at once if it is fixed, and else draw another."""
+async def test_name_collision_is_retried_only_for_a_generated_name(core: Cluster, place: Place, monkeypatch):
+    """When a name already exists, it should raise if the caller set the name, and otherwise generate another name."""
     await place.create(CONFIG_MAPS, "c-taken")
     drawn = iter(["c-taken", "c-taken", "c-fresh"])
     monkeypatch.setattr("informer.controller.writes.verbs.create._generate_name", lambda _: next(drawn))
@@ -162,8 +166,10 @@ async def test_names_that_are_taken(core: Cluster, place: Place, monkeypatch):
         assert (await context.create(CONFIG_MAPS, {"metadata": {"generateName": "c-"}})).name == "c-fresh"
 
 
-async def test_a_stateful_set_that_changes_to_on_delete(core: Cluster, place: Place):
-    """When the updateStrategy changes to OnDelete, the error should name a patch, but not for a default that is too small."""
+async def test_switch_to_on_delete_suggests_a_working_patch(core: Cluster, place: Place):
+    """When `updateStrategy` changes to OnDelete, the error should suggest a patch, unlike an error about a defaulted
+    `progressDeadlineSeconds`.
+    """
     spec = deployment(shop(replicas=0))["spec"]
     spec = {name: spec[name] for name in ("replicas", "selector", "template")}
 

@@ -1,4 +1,4 @@
-"""The manifest of docs/howto/deploy.md, on a real API server: it is accepted, and gives exactly the rights that the library needs."""
+"""A real API server accepts the manifest of docs/howto/deploy.md, whose RBAC permissions are sufficient."""
 
 from __future__ import annotations
 
@@ -44,8 +44,10 @@ async def log_in(cluster: Cluster, account: str, file: Path) -> Any:
     return await open_configured(cluster.package, str(file), None)
 
 
-async def test_the_manifest(core: Cluster, tmp_path: Path) -> None:
-    """When the manifest is applied, its account should be able to do all that the rules are for, and nothing else."""
+async def test_documented_manifest_grants_the_required_permissions(core: Cluster, tmp_path: Path) -> None:
+    """When the manifest is applied, its service account should be able to hold the Lease, watch, write Events and
+    evict, but not list Secrets.
+    """
     manifest = blocks("howto/deploy", "yaml")[0]
     account = f"operator-{uuid.uuid4().hex[:8]}"
     for obj in yaml.safe_load_all(manifest.replace("my-operator", account)):

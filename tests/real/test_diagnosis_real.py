@@ -89,9 +89,9 @@ async def store(core: Cluster, folder: Path, labels: dict[str, str]) -> tuple[Re
 
 
 @pytest.mark.parametrize("name", REPORTS)
-async def test_public_reports(core: Cluster, scan: Any, name: str) -> None:
-    """When only the line of a public report is given, it should name its object and field and no other, print a check that
-    does the same, and find nothing once the printed command has run.
+async def test_log_line_of_a_public_report_identifies_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
+    """When given only the log line of a public bug report, it should identify the object and field, print an equivalent
+    check, and find nothing after the fix.
     """
     folder = shared_files() / "data" / "unreadable" / name
     case = json.loads((folder / "case.json").read_text())
@@ -116,8 +116,10 @@ async def test_public_reports(core: Cluster, scan: Any, name: str) -> None:
     assert (after["bad"], after["possible"]) == ([], []), after
 
 
-async def test_a_line_of_client_go(core: Cluster, scan: Any) -> None:
-    """When today's client-go fails on a NodePool, its log should lead to that object, also for a user who may read no CRD."""
+async def test_client_go_log_identifies_the_invalid_nodepool(core: Cluster, scan: Any) -> None:
+    """When client-go fails to decode a NodePool, it should find the object from the log, even without permission to
+    read CRDs.
+    """
     resource, namespace = await core.nodepools(), await core.namespace()
     for name, timeout in {"good": "10m", "bad": "1"}.items():
         spec = {
@@ -143,8 +145,10 @@ async def test_a_line_of_client_go(core: Cluster, scan: Any) -> None:
     assert "could not read the CRD of nodepools" in found["notes"]
 
 
-async def test_what_may_not_be_listed(core: Cluster, scan: Any) -> None:
-    """When the line has no kind and the user may not list some custom resource, it should name that, and not exit with 0."""
+async def test_forbidden_resource_is_reported_with_exit_code_2(core: Cluster, scan: Any) -> None:
+    """When the log line names no kind and listing a custom resource is forbidden, it should name that resource and exit
+    with 2.
+    """
     allowed, forbidden = await core.widgets(), await core.widgets()
     await core.discovered(allowed)
     await core.discovered(forbidden)

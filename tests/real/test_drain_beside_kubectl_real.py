@@ -1,7 +1,7 @@
-"""kubectl is the judge: each scene is set twice, `kubectl drain` gets one, and `kube-informer drain` the other.
+"""Each scenario is set up twice, to compare `kube-informer drain` with `kubectl drain`.
 
-INFORMER_FAULT_EXAMPLES says how many are generated (12), and INFORMER_DRAIN_SEED from which seed on (0). A scene that fails is
-printed as Python: reduce it, and add it to `KNOWN`. The differences that are meant stand in docs/limits.md.
+INFORMER_FAULT_EXAMPLES sets the number of generated scenarios (12), and INFORMER_DRAIN_SEED the first seed (0). A
+failing scenario is printed as Python: reduce it, and add it to `KNOWN`. docs/limits.md lists the intended differences.
 """
 
 from __future__ import annotations
@@ -209,12 +209,14 @@ async def judge(kubeconfig: Path, scenes: dict[str, Scene], cache: Path) -> None
     assert drained or len(scenes) < SCENES_AT_ONCE, "kubectl has removed no pod at all, so it has judged nothing"
 
 
-async def test_known_scenes(core_kubeconfig: Path, tmp_path: Path) -> None:
-    """When a scene has once shown a fault, our command should do no worse in it than kubectl."""
+async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubeconfig: Path, tmp_path: Path) -> None:
+    """When a scenario that once exposed a bug is replayed, it should do no worse than `kubectl drain`."""
     await judge(core_kubeconfig, KNOWN, tmp_path)
 
 
 @pytest.mark.parametrize("seeds", [SEEDS[start : start + 24] for start in range(0, len(SEEDS), 24)], ids=str)
-async def test_generated_scenes(core_kubeconfig: Path, tmp_path: Path, seeds: range) -> None:
-    """When both commands get the same generated scene, ours should do no worse than kubectl."""
+async def test_drain_is_no_worse_than_kubectl_in_generated_scenarios(
+    core_kubeconfig: Path, tmp_path: Path, seeds: range
+) -> None:
+    """When both commands run in the same generated scenario, it should do no worse than `kubectl drain`."""
     await judge(core_kubeconfig, {f"seed {seed}": generate(seed) for seed in seeds}, tmp_path)

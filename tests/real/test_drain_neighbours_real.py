@@ -54,8 +54,8 @@ class Draining:
 
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
-async def test_a_webhook_takes_over(pool: Pool, selector: str) -> None:
-    """When a webhook accepts an eviction as a dry run and orphans the pod, the drain should last until that is deleted."""
+async def test_drain_waits_for_a_pod_that_a_webhook_orphans(pool: Pool, selector: str) -> None:
+    """When a webhook turns an eviction into a dry run and orphans the pod, it should wait until the pod is deleted."""
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
     asked: list[str] = []
@@ -102,7 +102,7 @@ async def volume(pool: Pool, name: str) -> dict[str, Any]:
     return {"name": name, "persistentVolumeClaim": {"claimName": name}}
 
 
-async def test_volumes(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
+async def test_drain_waits_for_a_slow_volume_detach(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
     """When a driver takes its time to detach, the drain should wait for it, though the node's status no longer has the volume."""
     cluster, (node,) = pool.cluster, await pool.nodes(1)
     await cluster.own(DRIVERS, {"metadata": {"name": pool.namespace}, "spec": {"attachRequired": True}})
@@ -170,8 +170,10 @@ async def whole(pool: Pool, node: str, throttle: EvictionThrottle) -> None:
 
 
 @pytest.mark.parametrize("way", [whole, by_hand])
-async def test_the_request_is_a_signal(pool: Pool, way: Any) -> None:
-    """When a refused eviction starts a migration, each machine should be asked at once, and go without waiting for an interval."""
+async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way: Any) -> None:
+    """When a rejected eviction starts a VM migration, it should send an eviction for every VM and finish without
+    waiting for the throttle interval.
+    """
     (node,) = await pool.nodes(1)
     await asyncio.gather(*(pool.machine(name, node) for name in "abc"))
     async with pool.migrations(1) as asked:
@@ -180,8 +182,8 @@ async def test_the_request_is_a_signal(pool: Pool, way: Any) -> None:
 
 
 @pytest.mark.parametrize("way", [whole, by_hand])
-async def test_a_status_that_keeps_changing(pool: Pool, way: Any) -> None:
-    """When a closed budget changes more often than the interval, its pods should be asked all the same, each in its turn."""
+async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, way: Any) -> None:
+    """When a blocking PDB changes more often than the throttle interval, it should still retry its pods in rotation."""
     (node,) = await pool.nodes(1)
     await pool.app("web", 3)
     await pool.budget("web", 1)
@@ -205,8 +207,10 @@ async def test_a_status_that_keeps_changing(pool: Pool, way: Any) -> None:
     assert (first != second, later) == (True, [first, second, first])
 
 
-async def test_a_passing_error_costs_no_turn(pool: Pool) -> None:
-    """When replacements cannot be scheduled and one eviction gets a 500, the first node should get all three budgets."""
+async def test_node_keeps_its_turn_after_a_transient_error(pool: Pool) -> None:
+    """When replacements cannot be scheduled and one eviction gets a 500, the first node should still get the
+    disruptions of all three PDBs.
+    """
     nodes = await pool.nodes(2)
     for app in "abc":
         apart = {"labelSelector": {"matchLabels": {"app": app}}, "topologyKey": "kubernetes.io/hostname"}
@@ -228,8 +232,8 @@ async def test_a_passing_error_costs_no_turn(pool: Pool) -> None:
     assert list((await pool.pods(*nodes)).values()) == [nodes[0]] * 3
 
 
-async def test_pods_that_go_last(pool: Pool) -> None:
-    """When a client cannot end yet, a critical pod and one named as last should not be evicted until it is gone."""
+async def test_critical_and_last_pods_wait_for_the_other_pods(pool: Pool) -> None:
+    """When an ordinary pod is still terminating, it should not yet evict critical pods or pods that match `last`."""
     (node,) = await pool.nodes(1)
     await pool.app("client", 1, stops_after="never")
     await pool.app("storage", 1, priorityClassName="system-cluster-critical")
@@ -244,8 +248,10 @@ async def test_pods_that_go_last(pool: Pool) -> None:
     assert len((await draining.task).nodes[node].evicted) == 3
 
 
-async def test_what_a_pod_waits_for(pool: Pool) -> None:
-    """When pods wait for a person, for a Pending replacement and for their turn, each should say which."""
+async def test_each_blocked_pod_reports_its_own_reason(pool: Pool) -> None:
+    """When pods wait for manual intervention, a Pending replacement or their node's turn, it should report the reason
+    for each.
+    """
     (first,) = await pool.nodes(1)
     await pool.machine("single", first)
     (second,) = await pool.nodes(1)

@@ -49,8 +49,10 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [one.getMessage() for one in caplog.records if one.name == "eviction.drain" and one.levelno > logging.INFO]
 
 
-async def test_nodes_that_share_a_budget(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
-    """When nodes share a budget, all should be cordoned first and emptied in turn, woken by the budget and not by the throttle."""
+async def test_nodes_that_share_a_pdb_are_drained_in_turn(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
+    """When nodes share a PDB, it should cordon all of them first and drain them in turn, resuming on PDB updates
+    without waiting for the throttle.
+    """
     nodes = await pool.nodes(2)
     await pool.app("web", 4, stops_after=0.5)
     placed = await pool.pods(*nodes)
@@ -74,8 +76,10 @@ async def test_nodes_that_share_a_budget(pool: Pool, caplog: pytest.LogCaptureFi
 
 
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_trouble_and_a_dry_run(pool: Pool) -> None:
-    """When one node needs `force` and one does not exist, a dry run should say so, and the drain too, after the third node."""
+async def test_dry_run_and_drain_report_the_same_failures(pool: Pool) -> None:
+    """When one node needs `force` and another does not exist, a dry run and a drain should report both, and the drain
+    should still empty the third node.
+    """
     api, (good,) = pool.cluster.client, await pool.nodes(1)
     await pool.app("web", 2)
     (bad,) = await pool.nodes(1)
@@ -99,8 +103,12 @@ async def test_trouble_and_a_dry_run(pool: Pool) -> None:
     assert not await pool.cordoned(bad)
 
 
-async def test_missing_rights(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
-    """When it may not evict, the error should say so; when it may not read budgets, it should warn once and finish."""
+async def test_drain_requires_permission_to_evict_but_not_to_read_pdbs(
+    pool: Pool, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an RBAC permission is missing, it should fail if it cannot evict, but warn once and finish if it cannot read
+    PDBs.
+    """
     nodes = await pool.nodes(1)
     await pool.app("web", 2)
     await pool.nodes(1)
@@ -114,8 +122,10 @@ async def test_missing_rights(pool: Pool, caplog: pytest.LogCaptureFixture) -> N
     assert ["poddisruptionbudgets" in line for line in warnings(caplog)] == [True]
 
 
-async def test_cancelled_and_begun_again(pool: Pool) -> None:
-    """When a blocked drain is cancelled, it should leave no task and ignore its budget's opening; the next should finish."""
+async def test_cancelled_drain_stops_completely_and_can_be_repeated(pool: Pool) -> None:
+    """When a blocked drain is cancelled, it should leave no task and send no more requests, and a new drain should
+    finish.
+    """
     api, nodes = pool.cluster.client, await pool.nodes(1)
     await pool.app("web", 2)
     await pool.budget("web", 0)
@@ -133,7 +143,7 @@ async def test_cancelled_and_begun_again(pool: Pool) -> None:
     assert await pool.pods(*nodes) == {}
 
 
-async def test_a_pod_that_tolerates_the_cordon(pool: Pool) -> None:
+async def test_pod_that_tolerates_the_cordon_is_evicted_once(pool: Pool) -> None:
     """When a pod has landed on a node after its cordon, it should be evicted, and only its replacement be left."""
     (node,) = await pool.nodes(1)
     await cordon(pool.cluster.client, node)
@@ -149,8 +159,10 @@ async def test_a_pod_that_tolerates_the_cordon(pool: Pool) -> None:
     assert (result.nodes[node].evicted, result.nodes[node].left) == ((first,), tuple(await pool.pods(node)))
 
 
-async def test_grace_and_deletion(pool: Pool) -> None:
-    """When a pod terminates for an hour and one has a closed budget, the first should be shortened and the second deleted."""
+async def test_grace_period_is_shortened_and_deletion_bypasses_the_pdb(pool: Pool) -> None:
+    """When one pod has an hour to terminate and a PDB blocks another, `grace_period` should shorten the hour, and
+    `disable_eviction` should delete the blocked pod.
+    """
     api, (node,) = pool.cluster.client, await pool.nodes(1)
     await pool.app("slow", 1, stops_after="never", terminationGracePeriodSeconds=3600)
     (slow,) = await pool.pods(node)
@@ -172,8 +184,8 @@ async def test_grace_and_deletion(pool: Pool) -> None:
     assert result.nodes[node].skipped == tuple(await pool.pods(node)) == (slow,)
 
 
-async def test_a_node_that_is_deleted(pool: Pool) -> None:
-    """When a node and then its pod are deleted while the pod waits for its budget, the drain should succeed."""
+async def test_drain_succeeds_if_the_node_is_deleted(pool: Pool) -> None:
+    """When a node and then its pod are deleted while a PDB blocks the eviction, the drain should succeed."""
     (node,) = await pool.nodes(1)
     await pool.app("db", 1)
     await pool.budget("db", 0)
@@ -188,8 +200,12 @@ async def test_a_node_that_is_deleted(pool: Pool) -> None:
     assert str(result) == f"{node}: drained"
 
 
-async def test_an_unreachable_node(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
-    """When a pod does not stop, time should run out while its node is alive, and the pod be unconfirmed once that is dead."""
+async def test_terminating_pod_on_an_unreachable_node_is_unconfirmed(
+    pool: Pool, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a pod never terminates, it should time out while the node is healthy, and report the pod as unconfirmed once
+    the node is unreachable.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1, stops_after="never")
     with pytest.raises(DrainError, match="time is up"):
@@ -201,8 +217,8 @@ async def test_an_unreachable_node(pool: Pool, caplog: pytest.LogCaptureFixture)
     assert ["unconfirmed" in line for line in warnings(caplog)] == [True]
 
 
-async def test_an_old_server(old: Cluster) -> None:
-    """When the server has budgets as policy/v1beta1 only, the drain should follow those."""
+async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None:
+    """When the server has PDBs only in policy/v1beta1, it should watch that version."""
     name = await old.namespace()
     await old.own(NODES, {"metadata": {"name": name}})
     meta = {"name": "web", "namespace": name, "labels": {"app": "web"}}
@@ -228,7 +244,7 @@ async def test_an_old_server(old: Cluster) -> None:
     assert result.nodes[name].evicted == (f"{name}/web",)
 
 
-async def test_the_example_operator(pool: Pool) -> None:
+async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
     """When a node is annotated as the example says, its condition should become true once it is empty."""
     await pool.cluster.lock("example drainer")
     example = runpy.run_path(str(DOCS / "examples" / "drainer.py"))
@@ -250,8 +266,10 @@ async def test_the_example_operator(pool: Pool) -> None:
     assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 2
 
 
-async def test_the_command(pool: Pool) -> None:
-    """When the manual's command is given kubectl's output for names, it should refuse what kubectl refuses, and then drain."""
+async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None:
+    """When nodes have DaemonSet pods, it should fail without `--ignore-daemonsets`, and drain with the documented flags
+    and the names that kubectl prints.
+    """
     nodes = await pool.nodes(2, retire=pool.namespace)
     await pool.app("web", 2)
     spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": pool.template("agent")}

@@ -1,4 +1,4 @@
-"""Events about bad objects on a real API server, and what `kubectl describe` shows of them."""
+"""Events about invalid objects on a real API server, and how `kubectl describe` shows them."""
 
 from __future__ import annotations
 
@@ -48,8 +48,10 @@ async def _operator(api: Any, resource: Resource, path: str, **scope: Any) -> As
         await manager.stop()
 
 
-async def test_kubectl_describe(core: Cluster) -> None:
-    """When an object cannot be read, `kubectl describe` should show why; after a restart the same Event counts up."""
+async def test_kubectl_describe_shows_why_an_object_is_invalid(core: Cluster) -> None:
+    """When an object is invalid, `kubectl describe` should show why, and a restart should increment the same Event's
+    count.
+    """
     widgets, namespace = await core.widgets(), await core.namespace()
     metadata = {"name": "bad", "namespace": namespace}
     await core.create(widgets, {"metadata": metadata, "spec": {"timeout": "1"}})
@@ -70,7 +72,7 @@ async def test_kubectl_describe(core: Cluster) -> None:
     assert "Unreadable" not in await core.kubectl("describe", kind, "good", "-n", namespace)
 
 
-async def test_a_cluster_scoped_object(core: Cluster) -> None:
+async def test_kubectl_describe_finds_the_event_of_a_cluster_scoped_object(core: Cluster) -> None:
     """When the object has no namespace, `kubectl describe` should find its Event all the same."""
     name = f"informer-test-{uuid.uuid4().hex[:10]}"
     metadata = {"name": name, "labels": {"informer-test": "1"}}
@@ -88,8 +90,8 @@ async def test_a_cluster_scoped_object(core: Cluster) -> None:
         await core.delete(CLASSES, name)
 
 
-async def test_no_rights(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When the client may not write Events, the real 403 should be logged once, with the right that is missing."""
+async def test_missing_permission_for_events_is_logged_once(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """When creating Events is forbidden, it should log the 403 once and name the missing RBAC permission."""
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "bad", "namespace": namespace}, "spec": {"timeout": "1"}})
     viewer = await core.api_client(kubeconfig=await core.account(may_read(widgets)))

@@ -1,4 +1,4 @@
-"""Evictions against real budgets: policy/v1 with its controller, and policy/v1beta1 on 1.20, where the tests write the status."""
+"""Evictions under real PDBs: policy/v1 with its controller, and v1beta1 on 1.20, where tests write the status."""
 
 from __future__ import annotations
 
@@ -129,8 +129,8 @@ async def world(server: tuple[Path, Resource], package: str) -> AsyncIterator[Wo
 
 
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_a_refusal_is_told_from_real_bytes(world: World) -> None:
-    """When a budget has no headroom, the real 429 should be a budget's, with its name, and nothing happen."""
+async def test_blocked_eviction_names_its_pdb(world: World) -> None:
+    """When a PDB allows no disruption, it should attribute the 429 to that PDB, and the pod should remain."""
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
     refusal = await world.refusal(pod)
@@ -140,8 +140,10 @@ async def test_a_refusal_is_told_from_real_bytes(world: World) -> None:
 
 
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_headroom_lets_it_through_and_a_dry_run_costs_none(world: World) -> None:
-    """When there is headroom for one, a dry run should not use it, the eviction should, and the next be refused."""
+async def test_eviction_consumes_a_disruption_but_a_dry_run_does_not(world: World) -> None:
+    """When a PDB allows one disruption, only a real eviction should consume it, and the next eviction should be
+    rejected.
+    """
     first, second = await world.pod("web-0"), await world.pod("web-1")
     await world.budget("web", allowed=1)
     assert (await world.evict(first, dry_run=True)).outcome is Outcome.EVICTED
@@ -152,8 +154,8 @@ async def test_headroom_lets_it_through_and_a_dry_run_costs_none(world: World) -
     assert (await world.evict(first)).outcome is Outcome.GONE
 
 
-async def test_two_budgets_on_one_pod(world: World) -> None:
-    """When two budgets select a pod, the real 500 should be known for what it is."""
+async def test_overlapping_pdbs_are_recognized_from_the_500(world: World) -> None:
+    """When two PDBs select a pod, it should classify the 500 as `SEVERAL_BUDGETS`."""
     pod = await world.pod("web-0")
     await world.budget("a", allowed=1)
     await world.budget("b", allowed=1)
@@ -162,16 +164,16 @@ async def test_two_budgets_on_one_pod(world: World) -> None:
 
 
 @old_only
-async def test_a_budget_not_yet_observed(world: World) -> None:
-    """When the status is behind the spec, the real 429 of 1.20 should be told by its text, the only thing it has."""
+async def test_unobserved_pdb_is_recognized_from_the_message(world: World) -> None:
+    """When a PDB's `observedGeneration` is stale on Kubernetes 1.20, it should classify the 429 by its message."""
     pod = await world.pod("web-0")
     await world.budget("web", allowed=1, observed=0)
     refusal = await world.refusal(pod)
     assert (refusal.kind, refusal.budget, refusal.retry_after) == (K.BUDGET_NOT_OBSERVED, "web", None)
 
 
-async def test_the_uid_protects_the_pod_that_came_back(world: World) -> None:
-    """When the pod of that name is another one now, the real 409 should end this drain, and the new pod stay."""
+async def test_uid_precondition_protects_a_recreated_pod(world: World) -> None:
+    """When a pod was recreated under the same name, it should report the old pod as gone and keep the new pod."""
     old = await world.pod("web-0")
     await world.cluster.request("DELETE", PODS.path(world.namespace, "web-0") + "?gracePeriodSeconds=0")
     new = await world.pod("web-0")
@@ -186,8 +188,8 @@ async def test_the_uid_protects_the_pod_that_came_back(world: World) -> None:
     assert await world.names() == ["web-0"]
 
 
-async def test_budgets_do_not_protect_pending_and_finished_pods(world: World) -> None:
-    """When a pod is pending or finished, server and index should agree that no budget is asked."""
+async def test_pdbs_do_not_protect_pending_and_finished_pods(world: World) -> None:
+    """When a pod is pending or finished, the server and `BudgetIndex` should both ignore its PDB."""
     await world.budget("web", allowed=0)
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)
     index.set(await world.cluster.get(world.budgets, "web", namespace=world.namespace))
@@ -197,8 +199,8 @@ async def test_budgets_do_not_protect_pending_and_finished_pods(world: World) ->
         assert (await world.evict(pod)).outcome is Outcome.EVICTED
 
 
-async def test_rights(world: World) -> None:
-    """When the client has no rights, the real 403 should be called forbidden and never a budget."""
+async def test_missing_permission_is_classified_as_forbidden(world: World) -> None:
+    """When the client lacks the RBAC permission to evict, it should classify the 403 as `FORBIDDEN`."""
     pod = await world.pod("web-0")
     viewer = await world.cluster.api_client("viewer-token")
     result = await evict(viewer, pod)
@@ -206,22 +208,22 @@ async def test_rights(world: World) -> None:
     assert (result.refusal.kind, result.refusal.status) == (K.FORBIDDEN, 403)
 
 
-async def test_a_missing_pod_and_a_missing_namespace(world: World) -> None:
-    """When pod or namespace do not exist, it should be gone; a path that is not served should not."""
+async def test_missing_pod_or_namespace_counts_as_gone(world: World) -> None:
+    """When the pod or its namespace does not exist, it should report the pod as gone."""
     assert (await world.evict(PodRef(name="none", namespace=world.namespace, uid="u"))).outcome is Outcome.GONE
     assert (await world.evict(PodRef(name="none", namespace="no-such-namespace", uid="u"))).outcome is Outcome.GONE
 
 
 @old_only
-async def test_a_namespace_that_goes(world: World) -> None:
-    """When the namespace is being deleted, it should be told so and not be taken for a missing right."""
+async def test_terminating_namespace_is_not_a_missing_permission(world: World) -> None:
+    """When the namespace is being deleted, it should classify the error as `NAMESPACE_TERMINATING`."""
     pod = await world.pod("web-0")
     await world.cluster.request("DELETE", f"/api/v1/namespaces/{world.namespace}")
     assert (await world.refusal(pod)).kind is K.NAMESPACE_TERMINATING
 
 
-async def test_mixed_pods_of_one_node(world: World) -> None:
-    """When one pod is blocked and the others are not, the others should go in the same pass."""
+async def test_blocked_pod_does_not_delay_the_other_pods(world: World) -> None:
+    """When a PDB blocks one pod, it should evict the node's other pods in the same pass."""
     pods = [await world.pod(f"web-{number}") for number in range(4)] + [await world.pod("db-0", "db")]
     await world.budget("db", "db", allowed=0)
     result = await world.one_pass("n1", pods, throttle=EvictionThrottle(30))
@@ -234,7 +236,7 @@ async def test_mixed_pods_of_one_node(world: World) -> None:
 
 
 async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) -> None:
-    """When a blocked node is passed every 2 s for a minute, the server should be asked three times at most."""
+    """When a blocked node is reconciled every 2 s for a minute, it should send at most three evictions."""
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
     now = 0.0
@@ -247,9 +249,10 @@ async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) ->
     assert len(messages) == 1
 
 
-async def test_headroom_resumes_the_drain_within_two_seconds(world: World) -> None:
-    """When the budget's status gets headroom, a real informer should release the node, and the next passes evict its pod with
-    no more than two seconds of delay between them, while the throttle would have waited for an hour."""
+async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: World) -> None:
+    """When a watched PDB starts to allow a disruption, it should evict the pod after at most two seconds of requeue
+    delay, although the throttle interval is an hour.
+    """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
     woken: asyncio.Queue[Hashable] = asyncio.Queue()
@@ -287,9 +290,10 @@ async def test_headroom_resumes_the_drain_within_two_seconds(world: World) -> No
 
 @pytest.mark.parametrize("fed", ["follow", "handlers"])
 @old_only
-async def test_an_empty_selector_selects_nothing(world: World, fed: str) -> None:
-    """When a v1beta1 budget has an empty selector, the real server evicts at once, and so should a pass that knows the budget from
-    a LIST, whose items do not tell their version."""
+async def test_empty_v1beta1_selector_selects_nothing(world: World, fed: str) -> None:
+    """When a v1beta1 PDB has an empty selector, it should evict at once, even though the listed PDB has no
+    `apiVersion`.
+    """
     pod = await world.pod("web-0")
     meta = {"name": "all", "namespace": world.namespace}
     await world.cluster.create(world.budgets, {"metadata": meta, "spec": {"minAvailable": 2, "selector": {}}})
@@ -311,8 +315,8 @@ async def test_an_empty_selector_selects_nothing(world: World, fed: str) -> None
     assert (result.requeue, await world.names()) == (Requeue.DONE, [])
 
 
-async def test_a_dead_watch_of_budgets_costs_one_interval(world: World) -> None:
-    """When the budget got room while its watch was dead, the next attempt should evict all its pods, and not one of them."""
+async def test_stale_pdb_cache_delays_evictions_by_one_interval(world: World) -> None:
+    """When a PDB starts to allow disruptions while its watch is dead, the next attempt should evict all its pods."""
     pods = [await world.pod(f"web-{number}") for number in range(8)]
     await world.budget("web", allowed=0)
     now = 0.0

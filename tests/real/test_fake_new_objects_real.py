@@ -60,7 +60,7 @@ def without_times(value):
     return json.loads(re.sub(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", "time", json.dumps(value)))
 
 
-async def test_the_initial_status(core):
+async def test_initial_status_matches_the_real_server(core):
     """When an object is created, it should have the status that a real server gives it."""
     namespace, choose = await core.namespace(), random.Random(0).choice
     await core.shell(f"until kubectl get -n {namespace} serviceaccount default; do sleep 0.2; done")
@@ -76,7 +76,7 @@ async def test_the_initial_status(core):
 
 
 @pytest.mark.parametrize("options", [{}, {"scope": "Cluster", "subresources": ()}])
-async def test_an_installed_crd(core, options):
+async def test_crd_conditions_and_discovery_match_the_real_server(core, options):
     """When a CRD is created, its conditions and its entry in discovery should be those of a real server."""
     group = f"g{uuid.uuid4().hex[:10]}.kube-informer.test"
     definition = crd(group=group, versions={"v1": True, "v2": False}, **options)

@@ -1,4 +1,4 @@
-"""The fake API server refuses what a real one refuses: the same code and reason, and the same fields among the causes."""
+"""The fake API server rejects what a real server rejects, with the same code, reason and fields in the causes."""
 
 from __future__ import annotations
 
@@ -105,8 +105,8 @@ def generated(chance: random.Random) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", CONTENT)
-async def test_generated_metadata(core: Cluster, name: str) -> None:
-    """When generated metadata is created, patched and applied, both servers should take it or refuse it alike."""
+async def test_metadata_validation_matches_the_real_server(core: Cluster, name: str) -> None:
+    """When generated metadata is created, patched and applied, both servers should accept and reject the same requests."""
     chance, seen = random.Random(name), Counter[int]()
     async with servers(core, name) as both:
         for _ in range(60):
@@ -120,8 +120,8 @@ async def test_generated_metadata(core: Cluster, name: str) -> None:
 
 
 @pytest.mark.parametrize(("name", "status_with_uid"), [("custom", 200), ("deployments.v1.apps", 422)])
-async def test_preconditions(core: Cluster, name: str, status_with_uid: int) -> None:
-    """When a write carries another uid or an old version, both servers should give the answers that operators rely on."""
+async def test_failed_preconditions_match_the_real_server(core: Cluster, name: str, status_with_uid: int) -> None:
+    """When a write has a wrong UID or a stale resourceVersion, both servers should return the same status."""
     uid, version = {"uid": "other"}, {"resourceVersion": "1"}
     async with servers(core, name) as both:
         for content_type, below, meta, expected in [
@@ -140,8 +140,8 @@ async def test_preconditions(core: Cluster, name: str, status_with_uid: int) -> 
 
 
 @pytest.mark.parametrize("name", ["custom", "configmaps.v1"])
-async def test_kinds_paths_and_options(core: Cluster, name: str) -> None:
-    """When a request has the wrong kind, path or options, both servers should refuse it alike."""
+async def test_request_validation_matches_the_real_server(core: Cluster, name: str) -> None:
+    """When a request has the wrong kind, path or options, both servers should reject it in the same way."""
     async with servers(core, name) as both:
         new = both.body(name="new")
         for body in (
@@ -167,7 +167,7 @@ async def test_kinds_paths_and_options(core: Cluster, name: str) -> None:
         assert await both.agree("PATCH", f"{everywhere}/new{DRY}", new, APPLY) == 404
 
 
-async def test_the_table_of_kinds(cluster: Cluster) -> None:
+async def test_table_of_built_in_kinds_matches_discovery(cluster: Cluster) -> None:
     """When a server lists one of its own resources, the table should have its kind and its scope."""
     paths = ["/apis/apiextensions.k8s.io/v1"]
     if cluster.serves_core:

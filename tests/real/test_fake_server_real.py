@@ -1,8 +1,7 @@
-"""The fake API server against real ones: the same requests, the same answers, byte for byte.
+"""The fake API server and real servers return byte-identical responses to the same requests.
 
-Whatever differs is a defect of the fake. Only what no two servers share is made equal: uids, times and versions.
-
-A real server has other writers, and counts their writes too: a list or a bookmark says how far the server is, not the objects.
+Any difference is a bug in the fake. Only UIDs, timestamps and resourceVersions are normalized. A real server has other
+writers, so the resourceVersion of a list or a bookmark can be newer than that of every object.
 """
 
 from __future__ import annotations
@@ -340,20 +339,20 @@ specs = st.dictionaries(st.sampled_from(["n", "a"]), values, max_size=2)
 custom = st.fixed_dictionaries({}, optional={"spec": specs, "status": specs})
 
 
-def test_custom_resources(crd_kubeconfig: Path) -> None:
-    """When the same requests for custom resources go to both servers, the answers should be the same bytes and headers."""
+def test_custom_resource_responses_match_the_real_server(crd_kubeconfig: Path) -> None:
+    """When both servers get the same requests for custom resources, they should return identical responses."""
     check(crd_kubeconfig, None, custom)
 
 
-def test_config_maps(core_kubeconfig: Path) -> None:
-    """When the same requests for a built-in kind go to both servers, the answers should be the same bytes and headers."""
+def test_config_map_responses_match_the_real_server(core_kubeconfig: Path) -> None:
+    """When both servers get the same requests for ConfigMaps, they should return identical responses."""
     data = st.fixed_dictionaries(
         {}, optional={"data": st.dictionaries(st.sampled_from(["z", "a", "m.x"]), texts, max_size=3)}
     )
     check(core_kubeconfig, CONFIG_MAPS, data)
 
 
-async def test_empty_maps(core_kubeconfig: Path) -> None:
+async def test_ownership_of_empty_maps_matches_the_real_server(core_kubeconfig: Path) -> None:
     """When two managers apply an empty map, both servers should find the same owners and the same conflict."""
     empty = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "labels": {}}, "data": {}}
     managers = ("m1", "m1", "m2", "m2&force=true")
@@ -361,16 +360,18 @@ async def test_empty_maps(core_kubeconfig: Path) -> None:
         await compare(real, fake, [Ask("PATCH", "a", empty, APPLY, f"?fieldManager={name}") for name in managers])
 
 
-def test_secrets(core_kubeconfig: Path) -> None:
-    """When Secrets are written with `data` and `stringData`, both servers should store and own them alike."""
+def test_secret_responses_match_the_real_server(core_kubeconfig: Path) -> None:
+    """When Secrets are written with `data` and `stringData`, both servers should store the same data and field
+    ownership.
+    """
     members = st.dictionaries(st.sampled_from(["z", "a"]), st.sampled_from(["YQ==", "Yg=="]), max_size=2)
     check(
         core_kubeconfig, SECRETS, st.fixed_dictionaries({}, optional={"data": members, "stringData": members}), count=30
     )
 
 
-def test_leases(core_kubeconfig: Path) -> None:
-    """When the same requests for leases go to both servers, the answers should be the same bytes and headers."""
+def test_lease_responses_match_the_real_server(core_kubeconfig: Path) -> None:
+    """When both servers get the same requests for Leases, they should return identical responses."""
     times = st.sampled_from(["2026-01-01T00:00:00.000000Z", "2026-01-01T02:00:00.000001+02:00", None])
     spec = st.fixed_dictionaries(
         {},
@@ -385,8 +386,8 @@ def test_leases(core_kubeconfig: Path) -> None:
     check(core_kubeconfig, LEASES, st.fixed_dictionaries({"spec": spec}))
 
 
-def test_events(core_kubeconfig: Path) -> None:
-    """When the same requests for events go to both servers, the answers should be the same bytes and headers."""
+def test_event_responses_match_the_real_server(core_kubeconfig: Path) -> None:
+    """When both servers get the same requests for Events, they should return identical responses."""
     about = st.fixed_dictionaries(
         {}, optional={"name": names, "kind": names, "namespace": st.sampled_from(["here", "other"])}
     )
@@ -405,8 +406,8 @@ def test_events(core_kubeconfig: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [10, 5_000, 200_000])
-async def test_lengths(crd_kubeconfig: Path, size: int) -> None:
-    """When an answer is long, both servers should send it in chunks, and a very long one compressed."""
+async def test_chunking_and_compression_match_the_real_server(crd_kubeconfig: Path, size: int) -> None:
+    """When a response is large, both servers should send it in chunks, and compress it if it is very large."""
     async with both(crd_kubeconfig, None) as (real, fake):
         body = {
             "apiVersion": f"{real.resource.group}/v1",
@@ -418,7 +419,7 @@ async def test_lengths(crd_kubeconfig: Path, size: int) -> None:
             assert await fake.ask(ask) == await real.ask(ask)
 
 
-async def test_watches(crd_kubeconfig: Path) -> None:
+async def test_watch_events_match_the_real_server(crd_kubeconfig: Path) -> None:
     """When objects are watched, both servers should send the same lines, from the initial ones to what has happened since."""
     async with both(crd_kubeconfig, None) as (real, fake):
         starts = []
@@ -458,8 +459,12 @@ async def test_watches(crd_kubeconfig: Path) -> None:
     [("Pod", {"spec": {"containers": [{"name": "c", "image": "example.test/none"}]}}), ("ServiceAccount", {})],
     ids=["pod", "service account"],
 )
-async def test_the_version_of_a_deletion(core_kubeconfig: Path, kind: str, spec: dict[str, Any]) -> None:
-    """When a DELETE is answered with the object, it should have the version of the event; an update that deletes, the one before."""
+async def test_resource_version_of_a_deletion_matches_the_real_server(
+    core_kubeconfig: Path, kind: str, spec: dict[str, Any]
+) -> None:
+    """When a DELETE returns the object, it should have the DELETED event's resourceVersion, unlike the response to a
+    patch that removes the last finalizer.
+    """
     async with both(core_kubeconfig, Resource("", "v1", f"{kind.lower()}s", kind=kind)) as sides:
         accounts = Resource("", "v1", "serviceaccounts").path(sides[0].namespace)
         await sides[0].send("POST", accounts, {"metadata": {"name": "default"}}, "application/json")  # a pod needs it

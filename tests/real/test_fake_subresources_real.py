@@ -1,4 +1,4 @@
-"""`scale` and `log` of the fake API server against a real one: the same requests, the same answers."""
+"""The `scale` and `log` subresources of the fake API server, compared with a real server."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ async def seen(side: Side, ask: Ask) -> tuple[int, Any]:
     return answer.status, body
 
 
-async def test_scale(core_kubeconfig: Path) -> None:
-    """When a Deployment is scaled in each way, rightly or not, the fake should answer and store as the real server."""
+async def test_scale_subresource_matches_the_real_server(core_kubeconfig: Path) -> None:
+    """When a Deployment gets valid and invalid scale requests, both servers should return and store the same results."""
     terms = [{"key": "a", "operator": "In", "values": ["2", "1"]}, {"key": "z", "operator": "DoesNotExist"}]
     spec = {
         "paused": True,
@@ -69,8 +69,8 @@ async def test_scale(core_kubeconfig: Path) -> None:
             assert (entry["subresource"], entry["fieldsV1"]) == ("scale", {"f:spec": {"f:replicas": {}}})
 
 
-async def test_log(core_kubeconfig: Path) -> None:
-    """When the log of a pod without a node is read, the fake should answer as the real server."""
+async def test_log_subresource_matches_the_real_server(core_kubeconfig: Path) -> None:
+    """When the log of an unscheduled pod is requested, both servers should return the same response."""
     async with both(core_kubeconfig, PODS) as (real, fake):
         account = Resource("", "v1", "serviceaccounts").path(real.namespace)
         await real.send("POST", account, {"metadata": {"name": "default"}}, "application/json")

@@ -13,7 +13,7 @@ from tests.real.test_writes_real import OWNERS, Place, during_a_run
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
-async def test_switch_to_recreate(core: Cluster):
+async def test_switch_to_recreate_succeeds_after_the_suggested_patch(core: Cluster):
     """When a defaulted `rollingUpdate` makes an apply fail, it should succeed after the patch that the error shows."""
     place = Place(core, await core.namespace())
     await place.create(OWNERS, "a", spec={})

@@ -1,4 +1,4 @@
-"""A printed command works as printed, and changes only the bad value: generated objects, the real kubectl, and every way to judge."""
+"""Fix commands work as printed and change only the invalid value, for generated objects and every validator."""
 
 import copy
 import dataclasses
@@ -205,8 +205,10 @@ async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge
 
 
 @pytest.mark.parametrize("name", JUDGES)
-async def test_commands_restore_the_good_object(core: Cluster, name: str) -> None:
-    """When values of every sort are bad in members, lists and maps, the commands should make the object what it was before."""
+async def test_commands_restore_the_valid_object(core: Cluster, name: str) -> None:
+    """When fields, list items and map values of any type are invalid, the fix commands should restore the original
+    object.
+    """
     judge, sorts = JUDGES[name]
     await fix_all(core, [*generated(random.Random(name), sorts, required=name != "checks")], judge())
 
@@ -227,8 +229,10 @@ PIECES = [
 
 
 @pytest.mark.parametrize("shell", [one for one in ("sh", "bash", "zsh", "ksh") if shutil.which(one)])
-async def test_free_text_is_stored_as_typed(core: Cluster, shell: str) -> None:
-    """When any text is the value, a shell and kubectl should store just that text; or nothing, if it has a control character."""
+async def test_arbitrary_string_is_stored_as_typed(core: Cluster, shell: str) -> None:
+    """When the value is an arbitrary string, the command should store it exactly, and may fail only for a control
+    character.
+    """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
@@ -262,8 +266,8 @@ async def test_free_text_is_stored_as_typed(core: Cluster, shell: str) -> None:
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-async def test_commands_for_a_class_of_a_client(core: Cluster, client: str) -> None:
-    """When the model is a generated class, the commands should do the same."""
+async def test_commands_restore_an_object_with_a_client_model(core: Cluster, client: str) -> None:
+    """When the model is a Kubernetes client's generated class, the fix commands should restore the original object."""
     chance = random.Random(client)
     container = {"name": "a", "args": ["1"], "tty": True, "ports": [{"containerPort": 80}]}
     container |= {"resources": {"limits": {"cpu": "1", "example.test/gpu": "2"}}}
@@ -290,8 +294,8 @@ async def test_commands_for_a_class_of_a_client(core: Cluster, client: str) -> N
 
 
 @pytest.mark.parametrize("name", [name for name in JUDGES if "=" in name])
-async def test_no_command_replaces_good_values(core: Cluster, name: str) -> None:
-    """When a validator refuses a part of the object as a whole, it should name that part, and no command replace it."""
+async def test_no_command_replaces_valid_values(core: Cluster, name: str) -> None:
+    """When a validator rejects a nested object as a whole, it should report that field path and offer no fix command."""
     judge, sorts = JUDGES[name]
     good, _ = next(generated(random.Random(name), sorts, required=False))
     resource, namespace = await core.widgets(), await core.namespace()

@@ -34,7 +34,9 @@ PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#",
 
 @pytest.mark.parametrize("shell", SHELLS)
 async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> None:
-    """When any text is the value, the script's command should store just that JSON value or string, or nothing."""
+    """When the value is arbitrary input, the command should store exactly that JSON value or string, or fail without a
+    change.
+    """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
@@ -63,7 +65,7 @@ async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> 
         assert (stored, rejected) == (expected, expected == BEFORE), (text, kind)
 
 
-async def test_the_commands_that_a_person_is_shown(core: Cluster, tmp_path: Path) -> None:
+async def test_displayed_patch_and_edit_commands_fix_the_object(core: Cluster, tmp_path: Path) -> None:
     """When the shown patch or kubectl edit is run, it should fix the object."""
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
@@ -120,7 +122,9 @@ async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.Captur
     assert [text for text in drawn if stored[text] not in (text, [text])] == []
 
 
-async def test_a_field_whose_type_the_server_knows(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_value_is_stored_with_a_type_that_the_server_accepts(
+    core: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     """When the server accepts only some types in the missing field, the value should be stored as one of them."""
     properties = {
         "version": {"type": "string"},

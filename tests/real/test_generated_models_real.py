@@ -184,8 +184,10 @@ async def read_change_write(cluster: Cluster, resource: Resource, model: type, n
     return sum(found)
 
 
-async def test_generated_classes(crd: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a class is generated from a CRD, it should take every object, and a write should change only what was changed."""
+async def test_generated_classes_read_and_write_objects_without_loss(
+    crd: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a class is generated from a CRD, it should read every valid object, and write only the modified fields."""
     modules = changes = 0
     for number, published_crd in enumerate(published()):
         resource, schema = await installed(crd, published_crd)

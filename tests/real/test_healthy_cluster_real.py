@@ -1,8 +1,8 @@
-"""With all CRDs of ../shared installed together and only good objects, no error leads to a command.
+"""`scan --error` prints no fix command in a cluster with many published CRDs and only valid objects.
 
-The objects are the projects' own examples, and ones generated from the schemas, which the server must accept. Their free text is
-what another program would refuse. The errors are those of public reports, and those that each kind's controller would have logged
-for a bad object that is gone by now.
+The objects are the projects' own examples, and objects generated from their schemas. Their free-form strings have
+values that another program would reject. The errors come from public bug reports, or are what each kind's controller
+would have logged for an invalid object that has since been deleted.
 """
 
 from __future__ import annotations
@@ -163,8 +163,12 @@ def batches(lines: list[str]) -> Iterator[str]:
     return ("\n".join(f"2030-01-31T12:00:00Z {line}" for line, _ in log) for log in logs)
 
 
-async def test_no_error_gives_a_command(server: OwnServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When every object is good, no error should call one bad, whether it names that kind, another one or none."""
+async def test_valid_objects_are_never_blamed_for_an_error(
+    server: OwnServer, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When every object is valid, `scan --error` should report no invalid object and print no fix command, whichever
+    kind the error names.
+    """
     chance = random.Random(SEED)
     reports = sorted(shared_files().glob("data/unreadable/*/case.json"))
     lines = [json.loads(file.read_text())["log_line"] for file in reports] + [text for text, _ in ERRORS]

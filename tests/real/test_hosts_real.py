@@ -1,4 +1,4 @@
-"""One day of an operator, on each event loop that a program may bring. Eager tasks need Python 3.12 or newer."""
+"""An operator's whole lifecycle on each supported event loop. Eager tasks need Python 3.12 or newer."""
 
 from __future__ import annotations
 
@@ -56,8 +56,12 @@ async def relay(original: Path, kubeconfig: Path) -> AsyncIterator[set[asyncio.S
 
 
 @pytest.mark.every_host
-async def test_a_day_of_an_operator(core: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """When an operator lists, leads, writes, loses its connections under load, drains and stops, it should miss and leave nothing."""
+async def test_operator_lifecycle_misses_no_event_and_leaks_no_task(
+    core: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an operator syncs, becomes the leader, writes, reconnects under load, drains a node and stops, it should
+    miss no event and leak no task.
+    """
     pool = Pool(core, namespace := await core.namespace())
     names, slots = [f"c{number}" for number in range(OBJECTS)], asyncio.Semaphore(20)
 
@@ -121,8 +125,10 @@ async def test_a_day_of_an_operator(core: Cluster, tmp_path: Path, caplog: pytes
     assert [one.getMessage() for one in caplog.records if one.name == "asyncio" and one.levelno >= logging.ERROR] == []
 
 
-async def test_more_watches_than_connections(core: Cluster) -> None:
-    """When an informer follows more namespaces than the client has connections, a write should pass and reach the cache."""
+async def test_watches_do_not_exhaust_the_connection_pool(core: Cluster) -> None:
+    """When an informer watches more namespaces than the pool has connections, a write should succeed and reach the
+    cache.
+    """
     namespaces = [*(f"absent-{number}" for number in range(149)), await core.namespace()]
     async with connect(core.kubeconfig) as api, InformerFactory(api) as factory:
         informer = factory.informer(CONFIG_MAPS, namespace=namespaces)

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 
 
 @pytest.mark.parametrize("credential", ["certificate", "token"])
-async def test_a_kubeconfig_from_a_secret(
+async def test_kubeconfig_from_a_secret_works_without_a_temporary_file(
     core: Cluster, credential: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When a kubeconfig comes from a Secret, informers and elections should work as its user, without a temporary file."""

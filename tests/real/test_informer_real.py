@@ -1,4 +1,4 @@
-"""The informer against real API servers: bad NodePools, the commands that fix them, permissions."""
+"""The informer on real API servers: invalid NodePools, their fix commands, and RBAC permissions."""
 
 from __future__ import annotations
 
@@ -80,8 +80,12 @@ def filled_in(command: str) -> str:
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.one_client
-async def test_bad_node_pools(core: Cluster, initial_list: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When 3 of 200 NodePools are bad, it should sync with 197, name the 3, and take each in once its command has run."""
+async def test_invalid_nodepools_are_quarantined_until_fixed(
+    core: Cluster, initial_list: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When 3 of 200 NodePools are invalid, it should sync with 197, report the 3, and add each after its fix command
+    has run.
+    """
     if initial_list == "stream":
         await core.require_streaming_lists()
     resource, prefix = await fleet(core, BAD)
@@ -120,8 +124,8 @@ async def test_bad_node_pools(core: Cluster, initial_list: Any, caplog: pytest.L
 
 
 @pytest.mark.one_client
-async def test_kubectl_heals(core: Cluster) -> None:
-    """When kubectl itself runs the printed command, it should heal the object, below a list and in a map as well."""
+async def test_printed_command_fixes_fields_in_lists_and_maps(core: Cluster) -> None:
+    """When the printed kubectl command is run, it should fix the object, including fields in lists and maps."""
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {"drainTimeout": "1"}})
     deep = {"groups": [{"size": "1Gi"}, {"size": "1GB"}], "limits": {"example.test/gpu": "two", "cpu": "1"}}
@@ -150,7 +154,7 @@ async def test_kubectl_heals(core: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_beside_client_go(core: Cluster) -> None:
+async def test_informer_syncs_where_client_go_cannot(core: Cluster) -> None:
     """When one NodePool does not decode, client-go should never sync, while this informer is live on the same server."""
     peer = shared_files() / "peers" / "peer"
     if not peer.exists():
@@ -174,8 +178,8 @@ async def test_beside_client_go(core: Cluster) -> None:
     assert re.search(r"synced[=: ]+false|not synced|never synced", text, re.IGNORECASE), text
 
 
-async def test_forbidden(core: Cluster) -> None:
-    """When a role may not list, wait_for_sync should say so with the server's reason, in time."""
+async def test_wait_for_sync_raises_if_listing_is_forbidden(core: Cluster) -> None:
+    """When listing is forbidden, `wait_for_sync` should raise with the server's reason, with or without a timeout."""
     viewer = await core.api_client(kubeconfig=await core.account())
     async with SharedInformer(ApiListerWatcher(viewer, Resource.parse("pods.v1"))) as informer:
         await until(lambda: informer.health.state == "failing")
@@ -189,7 +193,7 @@ async def test_forbidden(core: Cluster) -> None:
                 await informer.wait_for_sync()
 
 
-async def test_token_context(core: Cluster) -> None:
+async def test_informer_syncs_with_a_bearer_token(core: Cluster) -> None:
     """When a context has a token instead of a certificate, the informer should work with it."""
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {}})

@@ -1,4 +1,4 @@
-"""Two processes and the Lease of a real server: killed, stopped for a while, and with a connection that goes silent."""
+"""Leader election between processes on a real server, with a leader that is killed, paused or disconnected."""
 
 from __future__ import annotations
 
@@ -162,9 +162,9 @@ async def trouble(candidate: Candidate, kind: Literal["killed", "stopped", "sile
             candidate.open.set()
 
 
-async def test_a_new_leader(election: Election) -> None:
-    """When the leader is killed, stopped for a while, or loses its connection without a word, another one should take over, and
-    none of them write again after its successor has.
+async def test_failed_leader_never_writes_after_its_successor(election: Election) -> None:
+    """When the leader is killed, paused or silently disconnected, another replica should take over, and the old leader
+    should never write after its successor.
     """
     leader = await election.leader_after(None)
     for kind in ("stopped", "silent", "killed"):
@@ -180,8 +180,8 @@ async def test_a_new_leader(election: Election) -> None:
 
 
 @pytest.mark.one_client
-async def test_names(core: Cluster) -> None:
-    """When `Manager` accepts or refuses a name for a Lease or a field manager, the server should do the same."""
+async def test_name_validation_matches_the_server(core: Cluster) -> None:
+    """When `Manager` accepts or rejects a name for a Lease or a field manager, the server should do the same."""
     path = LEASES.path(await core.namespace())
 
     async def create(name: str, manager: str) -> None:

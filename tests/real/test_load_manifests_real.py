@@ -45,18 +45,18 @@ def assert_same_objects(directory: Path, files: list[bytes]) -> None:
         assert canonical(ours) == canonical(theirs)
 
 
-def test_files(directory: Path) -> None:
+def test_kubectl_reads_the_same_objects(directory: Path) -> None:
     """When the unit tests expect certain objects from a file, kubectl should read the same objects."""
     assert_same_objects(directory, [text.encode() for text in FILES])
 
 
 @pytest.mark.parametrize("case", INVALID)
-def test_invalid_files(directory: Path, case: str) -> None:
+def test_kubectl_rejects_the_same_files(directory: Path, case: str) -> None:
     """When the unit tests expect an error for a file, kubectl should reject that file too."""
     assert kubectl(directory, [INVALID[case][0].encode()]).returncode == 1
 
 
-def test_generated_scalars(directory: Path) -> None:
+def test_ambiguous_scalars_are_read_as_in_kubectl(directory: Path) -> None:
     """When values and keys look almost like numbers, dates or booleans, it should read them as kubectl does."""
     chance = random.Random(1)
     pieces = [*"0011789._+-eExXoyNT=é", ":3", "0x", "0b1", "on", "2024-01-01", "1234567", "e1"]
@@ -70,7 +70,7 @@ def test_generated_scalars(directory: Path) -> None:
     assert_same_objects(directory, ["---\n".join(documents).encode()])
 
 
-def test_generated_merges(directory: Path) -> None:
+def test_anchors_and_merge_keys_are_read_as_in_kubectl(directory: Path) -> None:
     """When mappings have anchors, merge keys and duplicate keys in any order, it should read them as kubectl does."""
     chance = random.Random(2)
     numbers = itertools.count()
@@ -92,7 +92,7 @@ def test_generated_merges(directory: Path) -> None:
     assert_same_objects(directory, ["---\n".join(f"{YAML}spec: {mapping([], 3)}\n" for _ in range(300)).encode()])
 
 
-def test_published_files(directory: Path) -> None:
+def test_published_manifests_are_read_as_in_kubectl(directory: Path) -> None:
     """When it reads the CRDs and objects of other projects, it should return the objects that kubectl reads."""
     paths = sorted((shared_files() / "data").rglob("*.yaml*"))
     files = [gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes() for path in paths]

@@ -20,8 +20,12 @@ from tests.real.draining import NODES, PODS, Pool
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_a_hundred_seconds(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When budgets block two nodes and one object is unreadable, passes should keep their pace, and each node its own."""
+async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
+    core: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When PDBs block two nodes and one object is invalid, it should keep its reconcile rate, and apply the throttle
+    and the timeout to each node separately.
+    """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
     nodes: dict[str, str] = {}
     for name, timeout in {"free": "1h", "blocked": "1h", "hurried": "10s", "unreadable": "1"}.items():

@@ -92,8 +92,10 @@ async def workloads(pool: Pool) -> None:
 
 
 @pytest.mark.usefixtures("realapi_cluster")
-async def test_every_built_in_kind(core: Cluster) -> None:
-    """When each kind is read with the client's class, nothing should be withheld, and each object equal the client's own."""
+async def test_built_in_kinds_decode_as_in_the_client(core: Cluster) -> None:
+    """When each built-in kind is read with the client's class, it should quarantine nothing and return the objects that
+    the client would.
+    """
     pool = Pool(core, await core.namespace())
     await workloads(pool)
     client, kinds = importlib.import_module(f"{core.package}.client"), await built_in_kinds(core)
@@ -129,8 +131,8 @@ async def test_every_built_in_kind(core: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_quantities(core: Cluster) -> None:
-    """When the server stores a quantity, `Quantity` should write it the same way; what it refuses, `Quantity` should too."""
+async def test_quantity_parsing_and_formatting_match_the_server(core: Cluster) -> None:
+    """When the server normalizes or rejects a quantity, `Quantity` should do the same."""
     path = f"{Resource.parse('podtemplates.v1').path(await core.namespace())}?dryRun=All"
 
     async def stored(texts: list[str]) -> list[str]:
@@ -164,8 +166,10 @@ async def test_quantities(core: Cluster) -> None:
 
 @each_library
 @pytest.mark.one_client
-async def test_fix_commands(core: Cluster, library: str) -> None:
-    """When the printed command is run with right values, the object should arrive with them, whatever the kind of model."""
+async def test_fix_commands_work_with_every_model_library(core: Cluster, library: str) -> None:
+    """When the printed command is run with valid values, the informer should deliver the fixed object, with any model
+    library.
+    """
     group = make(library, max_surge=(int | str, 0), mode=(Literal["A", "B"], REQUIRED))
     spec = make(
         library,
@@ -203,8 +207,10 @@ class Widget:
     spec: Spec
 
 
-async def test_a_typed_operator(core: Cluster) -> None:
-    """When an operator computes with what it has read and writes the client's classes, the server should store that."""
+async def test_typed_operator_writes_computed_quantities_and_durations(core: Cluster) -> None:
+    """When an operator computes quantities and durations from a model and writes them, the server should store the
+    results.
+    """
     client, widgets, namespace = (
         importlib.import_module(f"{core.package}.client"),
         await core.widgets(),
@@ -242,8 +248,10 @@ async def test_a_typed_operator(core: Cluster) -> None:
 
 @each_library
 @pytest.mark.one_client
-async def test_writing_what_was_read(core: Cluster, library: str) -> None:
-    """When an operator passes its spec on to an object with a strict schema, that should have its owner and equal values."""
+async def test_spec_copied_to_a_child_keeps_its_values(core: Cluster, library: str) -> None:
+    """When an operator copies its spec to a child with a strict schema, the child should have equal values and an owner
+    reference.
+    """
     spec = make(library, drain_timeout=(Duration, REQUIRED), max_size=(Quantity, REQUIRED), zone=(str | None, None))
     model = make(library, metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
     texts = {name: {"type": "string"} for name in ("drainTimeout", "maxSize", "zone")}
@@ -304,8 +312,8 @@ class Lease:
 
 @pytest.mark.parametrize("call", ["patch", "apply"])
 @pytest.mark.parametrize("own_class", [False, True])
-async def test_read_change_and_write_back(core: Cluster, call: str, own_class: bool) -> None:
-    """When a Lease with an owner is read, gets a time on a whole second and is written back, only that should change."""
+async def test_writing_a_model_back_changes_only_the_modified_field(core: Cluster, call: str, own_class: bool) -> None:
+    """When a Lease with an owner is written back with a whole-second `renewTime`, it should change only that field."""
     leases, namespace = Resource.parse("leases.v1.coordination.k8s.io"), await core.namespace()
     parent = await core.create(Resource.parse("configmaps.v1"), {"metadata": {"name": "it", "namespace": namespace}})
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "it", "uid": parent["metadata"]["uid"]}
@@ -330,7 +338,7 @@ class Secret:
 
 
 @pytest.mark.one_client
-async def test_a_secret(core: Cluster) -> None:
+async def test_secret_bytes_are_decoded_and_encoded_once(core: Cluster) -> None:
     """When the data of a Secret are declared as bytes, they should be decoded once and encoded once."""
     secrets, namespace = Resource.parse("secrets.v1"), await core.namespace()
     await core.create(secrets, {"metadata": {"name": "it", "namespace": namespace}, "stringData": {"a": "abc"}})

@@ -69,8 +69,10 @@ async def kopf_running(cluster: Cluster, widgets: Resource, namespace: str):
 
 @pytest.mark.usefixtures("realapi_cluster")
 @pytest.mark.parametrize("renamed", [False, True], ids=["the finalizer stays", "it is renamed"])
-async def test_the_guide_from_kopf(core: Cluster, place: Place, caplog, renamed):
-    """When the guide is followed, it should restart no pod, carry out later edits and removals, and run every clean-up."""
+async def test_migration_from_kopf_restarts_no_pod(core: Cluster, place: Place, caplog, renamed):
+    """When an operator is migrated from kopf as documented, it should restart no pod, apply later edits and removals,
+    and finalize every object.
+    """
     widgets, pool = await core.widgets(), Pool(core, place.name)
     await core.discovered(widgets)
     await pool.nodes(1)
@@ -149,8 +151,12 @@ async def ports_after_an_edit(api: Any, namespace: str, resource: Resource, make
 @pytest.mark.parametrize(
     ("resource", "make"), [(SERVICES, service), (DEPLOYMENTS, deployment)], ids=["Service", "Deployment"]
 )
-async def test_a_port_edited_by_hand(core: Cluster, place: Place, resource, make):
-    """When a person has changed a named port, the refusal should name an argument that works, on the fake server too."""
+async def test_error_for_a_manually_edited_port_suggests_a_working_argument(
+    core: Cluster, place: Place, resource, make
+):
+    """When an apply fails because a named port was edited manually, the error should suggest an argument that works, on
+    the fake server too.
+    """
     real = await ports_after_an_edit(core.client, place.name, resource, make)
     assert real[1:] == [[82], ["shop"]]
     async with FakeApiServer([OWNERS, resource]) as server, server.api_client() as api:
@@ -169,8 +175,8 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize(("spec", "in_container", "theirs"), REFUSALS.values(), ids=REFUSALS)
-async def test_other_refusals(core: Cluster, place: Place, spec, in_container, theirs):
-    """When the server refuses a body, it should name the earlier manager only if taking its fields helps."""
+async def test_take_fields_of_is_suggested_only_if_it_helps(core: Cluster, place: Place, spec, in_container, theirs):
+    """When the server rejects an apply, it should name the earlier field manager only if taking its fields helps."""
     old, new = deployment(shop(replicas=0)), deployment(shop(replicas=0))
     container(old)["livenessProbe"] = {"httpGet": {"port": 80}}
     container(new).update(in_container)
@@ -184,8 +190,10 @@ async def test_other_refusals(core: Cluster, place: Place, spec, in_container, t
             await context.apply(DEPLOYMENTS, new, adopt=True, take_fields_of=["old"])
 
 
-async def test_taking_fields_on_each_server(cluster: Cluster):
-    """When a custom resource's fields are taken, it should lose those that the body lacks, and keep finalizer and status."""
+async def test_taking_fields_keeps_finalizers_and_status(cluster: Cluster):
+    """When an apply takes another manager's fields, it should remove those that the body omits, but keep finalizers and
+    status.
+    """
     widgets, children, place = (
         await cluster.widgets(),
         await cluster.widgets(),
@@ -264,8 +272,10 @@ async def stamping(cluster: Cluster, namespace: str):
     [{}, {"managed_fields": False}, {"metadata_only": True}, {"metadata_only": True, "managed_fields": False}],
     ids=str,
 )
-async def test_a_webhook_that_stamps(core: Cluster, place: Place, kept):
-    """When each write gets a stamp, which the Deployment's controller answers, it should write once, and still repair."""
+async def test_mutating_webhook_causes_no_apply_loop(core: Cluster, place: Place, kept):
+    """When a webhook mutates every write and the Deployment controller reacts, it should apply once and still correct
+    later drift.
+    """
     seen = set()
 
     async def reconcile(_, context):
@@ -289,8 +299,10 @@ async def test_a_webhook_that_stamps(core: Cluster, place: Place, kept):
 
 
 @pytest.mark.usefixtures("realapi_cluster")
-async def test_a_pruned_field_beside_a_webhook(core: Cluster, place: Place):
-    """When each patch loses a field and gets a stamp, there should be a run that sends none."""
+async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Cluster, place: Place):
+    """When the server prunes a patched field and a webhook mutates every write, it should eventually stop sending the
+    patch.
+    """
     rested = asyncio.Event()
 
     async def reconcile(_, context):
@@ -304,7 +316,7 @@ async def test_a_pruned_field_beside_a_webhook(core: Cluster, place: Place):
     assert (await place.objects(DEPLOYMENTS))["shop"]["spec"]["minReadySeconds"] == 1
 
 
-async def test_a_widened_role(core: Cluster, place: Place):
+async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
     """When a person widens an unowned role that has nothing but rules, it should be corrected, also after a restart."""
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]
     widened = {"rules": [rules[0] | {"verbs": ["*"]}]}
@@ -330,8 +342,10 @@ async def test_a_widened_role(core: Cluster, place: Place):
 
 
 @pytest.mark.parametrize("with_fields", [True, False])
-async def test_a_restore(core: Cluster, place: Place, with_fields):
-    """When a backup is restored as the manual says, a claim should be owned again; else after the command of the error."""
+async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fields):
+    """When a PVC is restored from a backup, it should be owned again: at once if it has its managedFields, and
+    otherwise after the command in the error is run.
+    """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data"}, "spec": spec}
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -360,8 +374,10 @@ async def test_a_restore(core: Cluster, place: Place, with_fields):
     assert (key["data"], owners(key)) == ({"a": "b2xk"}, [])
 
 
-async def test_turning_an_autoscaler_on(core: Cluster, place: Place):
-    """When replicas move from the body to the manual's share, and on to an autoscaler, it should never scale down."""
+async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster, place: Place):
+    """When `replicas` moves to a separate field manager, as documented, and then to an autoscaler, it should never
+    scale down.
+    """
     deploy = program("howto/ownership", "deploy")["deploy"]
     body = deployment(shop(pod={"nodeSelector": {"no": "node"}}))
 

@@ -1,4 +1,4 @@
-"""The real server judges which writes are needless, and what becomes of rewritten `managedFields`."""
+"""No-op write detection and rewritten `managedFields`, verified on a real API server."""
 
 from __future__ import annotations
 
@@ -29,8 +29,10 @@ AUTOSCALERS = Resource("autoscaling", "v2", "horizontalpodautoscalers", kind="Ho
 
 
 @pytest.mark.parametrize("seed", range(2, 2 + (EXAMPLES or 5)))
-async def test_histories(core: Cluster, seed):
-    """When writes of every kind meet other writers and restarts, it should end as if each had been sent."""
+async def test_skipping_no_op_writes_does_not_change_the_result(core: Cluster, seed):
+    """When writes are interleaved with other writers and restarts, it should reach the same state as if no write were
+    skipped.
+    """
     widgets = await core.widgets()
     judge = Judge(core.client, widgets, [await core.namespace(), await core.namespace()], seed)
     await judge.play(50)
@@ -112,8 +114,8 @@ def mutations(body: Any, stored: Any):
 
 
 @pytest.mark.parametrize("resource", BODIES, ids=lambda one: one.kind if one else "Widget")
-async def test_needless_applies(cluster: Cluster, resource):
-    """When an object seems to show that a body holds, the dry run of that apply should change nothing, managers included."""
+async def test_predicted_no_op_apply_changes_nothing_on_the_server(cluster: Cluster, resource):
+    """When an apply is predicted to be a no-op, its dry run should change neither the object nor its field ownership."""
     body, theirs = BODIES[resource]
     if resource is None or not cluster.serves_core:
         body, theirs = BODIES[None] if resource is None else ({"metadata": {}, "spec": body}, {"spec": theirs})
@@ -166,8 +168,10 @@ async def namespace(core: Cluster) -> str:
     return name
 
 
-async def test_a_refused_apply_takes_nothing(core: Cluster, namespace):
-    """When the server refuses a body with take_fields_of, a later apply without that argument should keep a person's key."""
+async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
+    """When the server rejects an apply with `take_fields_of`, a later apply without it should keep the other manager's
+    key.
+    """
     made = {"metadata": {"name": "c"}, "data": {"mine": "1"}}
     await core.request("POST", f"{CONFIG_MAPS.path(namespace)}?fieldManager=person", made)
     async with during_a_run(core.client, OWNERS, namespace) as (context, _):
@@ -177,8 +181,10 @@ async def test_a_refused_apply_takes_nothing(core: Cluster, namespace):
     assert found["data"] == {"mine": "1", "a": "1"}
 
 
-async def test_fields_of_another_version(core: Cluster, namespace, caplog):
-    """When the other manager wrote in a version that names a field differently, the field should go, or else stay that manager's."""
+async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: Cluster, namespace, caplog):
+    """When the other manager used an API version that names a field differently, it should remove the field, or warn
+    and leave its ownership unchanged.
+    """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")
 
@@ -209,8 +215,10 @@ async def test_fields_of_another_version(core: Cluster, namespace, caplog):
         assert "in spite of take_fields_of" in caplog.text
 
 
-async def test_a_removed_version(cluster: Cluster, caplog):
-    """When an entry names a version that the CRD has lost, an apply should work all the same, and that manager keep its fields."""
+async def test_apply_succeeds_if_managed_fields_name_a_removed_version(cluster: Cluster, caplog):
+    """When managedFields name a version that was removed from the CRD, an apply should succeed and keep that manager's
+    fields.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     name, old = f"widgets.{widgets.group}", Resource(widgets.group, "v1alpha1", "widgets", kind="Widget")
     older = evolve(old, version="v1alpha0")
@@ -248,8 +256,8 @@ async def test_a_removed_version(cluster: Cluster, caplog):
     assert "which the server no longer has" in caplog.text
 
 
-async def test_scale_and_status_of_another_object(core: Cluster, namespace):
-    """When a run patches the scale and the status of another object, the server should take both, with or without a cache."""
+async def test_scale_and_status_of_another_object_can_be_patched(core: Cluster, namespace):
+    """When a reconcile patches another object's scale and status, both patches should succeed, with or without a cache."""
     body = BODIES[DEPLOYMENTS][0]
     await core.create(DEPLOYMENTS, body | {"metadata": {"name": "d", "namespace": namespace}})
     for number, cached in enumerate([(), (DEPLOYMENTS,)], start=1):

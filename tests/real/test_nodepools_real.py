@@ -23,8 +23,12 @@ from tests.real.test_informer_real import filled_in, node_pool
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_three_pools(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When one pool is free, one blocked and one unreadable, each should be retired in its own time, also across a restart."""
+async def test_pools_are_retired_independently_across_a_restart(
+    core: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When one NodePool can be drained, one is blocked by a PDB and one is invalid, it should retire each
+    independently, even across a restart.
+    """
     program, pool, resource = example("nodepools"), Pool(core, await core.namespace()), await core.nodepools()
     await core.discovered(resource)
     nodes: dict[str, str] = {}

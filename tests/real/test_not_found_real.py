@@ -14,7 +14,7 @@ from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
-async def test_which_404_means_gone(cluster: Cluster, serves_core: bool) -> None:
+async def test_404_means_gone_only_for_a_missing_object(cluster: Cluster, serves_core: bool) -> None:
     """When a real server responds with 404, it should mean "gone" for a missing object and not for an unknown path."""
     api, widgets = await cluster.api_client(), await cluster.widgets()
     cases = {
@@ -34,7 +34,7 @@ async def test_which_404_means_gone(cluster: Cluster, serves_core: bool) -> None
             assert is_gone(raised.value) == gone, raised.value
 
 
-async def test_a_singular_in_place_of_the_plural(cluster: Cluster) -> None:
+async def test_error_for_a_singular_name_suggests_the_plural(cluster: Cluster) -> None:
     """When an informer is given a custom resource's singular, its error should name the resource that is served."""
     widgets = await cluster.widgets()
     await cluster.discovered(widgets)

@@ -1,4 +1,4 @@
-"""An OIDC `auth-provider`, judged by the real kubectl: both get the same kubeconfig and a provider with the same habits."""
+"""An OIDC `auth-provider`, compared with kubectl on the same kubeconfig and an identically configured provider."""
 
 from __future__ import annotations
 
@@ -134,10 +134,12 @@ def kubeconfig(path: Path, provider: Provider, config: dict[str, Any]) -> Path:
 
 
 @pytest.mark.parametrize("name", CASES)
-async def test_the_same_outcome(
+async def test_expired_id_token_is_refreshed_as_in_kubectl(
     name: str, certificates: dict[str, ssl.SSLContext], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the ID token has expired, it should log in where kubectl does, and send the refresh token where kubectl does."""
+    """When the ID token has expired, it should send the refresh token and authenticate in exactly the cases in which
+    kubectl does.
+    """
     case = CASES[name]
     monkeypatch.setenv("SSL_CERT_FILE", f"{'authority' if case.system_trusts else 'stranger'}/ca.crt")
 
@@ -156,7 +158,7 @@ async def test_the_same_outcome(
 
 
 @pytest.mark.parametrize(("seconds", "renewals"), [(5, 1), (110, 0)])
-async def test_shortly_before_the_end(
+async def test_id_token_is_refreshed_as_late_as_in_kubectl(
     certificates: dict[str, ssl.SSLContext], tmp_path: Path, seconds: int, renewals: int
 ) -> None:
     """When the ID token is about to expire, it should be renewed as late as by kubectl."""
@@ -167,7 +169,9 @@ async def test_shortly_before_the_end(
         assert len(provider.received) == renewals
 
 
-async def test_taking_turns(certificates: dict[str, ssl.SSLContext], tmp_path: Path) -> None:
+async def test_single_use_refresh_tokens_are_shared_with_kubectl(
+    certificates: dict[str, ssl.SSLContext], tmp_path: Path
+) -> None:
     """When kubectl and an open client renew in turn, each should go on with the single-use token that the other has stored."""
     async with serving(Provider(lifetime=5), certificates["good"]) as provider:
         path = kubeconfig(tmp_path / "config", provider, {})

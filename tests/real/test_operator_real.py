@@ -1,6 +1,6 @@
-"""Operators as processes on a real server: ended, killed, stopped for a while, without a server, and with objects that make trouble.
+"""Operator processes on a real server, under termination, pauses, an outage, and invalid or failing objects.
 
-They have the rights that the fake server's role gives them, and no others.
+They have only the RBAC permissions of the role that the fake server generates.
 """
 
 from __future__ import annotations
@@ -145,8 +145,12 @@ def send(process: asyncio.subprocess.Process, what: signal.Signals) -> None:
         process.send_signal(what)
 
 
-async def test_an_operator(server: OwnServer, core: Cluster, operators: Operators, tmp_path: Path) -> None:
-    """When replicas end in any way, or the server does, another one should go on, and none write after its successor has."""
+async def test_operator_fails_over_without_overlapping_leaders(
+    server: OwnServer, core: Cluster, operators: Operators, tmp_path: Path
+) -> None:
+    """When the leader is terminated, paused or killed, or the server restarts, a replica should continue, and no leader
+    should write after its successor.
+    """
     widgets, namespace = operators.widgets, operators.namespace
     account = await core.account(*(await role_of(operators, tmp_path))["rules"])
     for name, spec in OBJECTS.items():

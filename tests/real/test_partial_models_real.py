@@ -68,7 +68,7 @@ def siblings(schema: Any) -> Iterator[frozenset[str]]:
             yield from siblings(item)
 
 
-def test_no_two_siblings_look_like_a_mistake(schemas) -> None:
+def test_sibling_fields_are_not_taken_for_misspellings(schemas) -> None:
     """When two fields are siblings in a CRD or a built-in kind, neither should count as a misspelling of the other."""
     from kubernetes_asyncio import client
 

@@ -49,8 +49,10 @@ async def in_a_reconcile(api, act):
             await running
 
 
-async def test_get(core):
-    """When objects exist, are missing, invalid or forbidden, `get` should tell which, with the fake server's role."""
+async def test_get_distinguishes_missing_invalid_and_forbidden_objects(core):
+    """When an object exists, is missing, is invalid or is forbidden, `get` should distinguish the cases, and need only
+    the Role that the fake server generates.
+    """
     namespace, value = await core.namespace(), base64.b64encode(b"hunter2").decode()
     secret = {"metadata": {"name": "s", "namespace": namespace}, "data": {"password": value}}
 
@@ -79,7 +81,7 @@ async def test_get(core):
 
 
 @pytest.mark.one_client
-async def test_every_kind(core):
+async def test_resource_for_matches_kubectl_api_resources(core):
     """When it is asked for each built-in kind that kubectl lists, it should return the same plural and scope."""
     expected = {}
     for group in ("", "apps", "batch", "networking.k8s.io", "rbac.authorization.k8s.io", "storage.k8s.io"):
@@ -95,7 +97,7 @@ async def test_every_kind(core):
     assert await in_a_reconcile(core.client, ask) == expected
 
 
-async def test_a_new_crd(cluster):
+async def test_new_crd_is_usable_in_the_same_reconcile(cluster):
     """When a reconcile applies a CRD, or a new version of it, it should be able to apply such an object right away."""
     group, namespace = f"g{uuid.uuid4().hex[:10]}.kube-informer.test", await cluster.namespace()
 

@@ -1,4 +1,4 @@
-"""What happens to real servers in the field: they die, change their flags, forget, and come back from an old backup.
+"""Informers under API server crashes, changed flags, compaction and etcd restores.
 
 The servers here belong to these tests alone. Recoveries take the real time of backoff and limiter.
 """
@@ -115,9 +115,9 @@ async def started(server: OwnServer, flags: str) -> None:
         await server.start(flags)
 
 
-async def test_killed(server: OwnServer, cluster: Cluster) -> None:
-    """When a server is killed and restarted while many of 5,000 objects change, every change should arrive, at the cost of one
-    watch, or of one LIST more.
+async def test_no_change_is_lost_when_the_server_is_killed(server: OwnServer, cluster: Cluster) -> None:
+    """When the server is killed and restarted while many of 5,000 objects change, it should catch up with at most one
+    relist.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, MANY)
@@ -138,8 +138,10 @@ async def test_killed(server: OwnServer, cluster: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_crd_recreated(cluster: Cluster) -> None:
-    """When a CRD is deleted and comes back, the objects should go and come as other lives, and health say why it waits."""
+async def test_informer_recovers_after_its_crd_is_recreated(cluster: Cluster) -> None:
+    """When a CRD is deleted and recreated, it should remove the old objects, report the 404 in its health, and then add
+    the new objects.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     objects = [{"metadata": {"name": f"w{n}", "namespace": namespace}, "spec": {"n": n}} for n in range(20)]
     for body in objects:
@@ -163,11 +165,11 @@ async def test_crd_recreated(cluster: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_restored(
+async def test_etcd_restore_is_detected_and_rolls_the_cache_back(
     server: OwnServer, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When etcd comes back from an older copy of its data, it should find out although the server says nothing, and have
-    what was undone undone.
+    """When etcd is restored from an older backup, it should detect that without an error from the server, and roll its
+    cache back.
     """
     monkeypatch.setattr(
         "informer.cache.restore_check.SILENT_SECONDS", 7.0
@@ -207,8 +209,10 @@ async def test_restored(
 
 
 @pytest.mark.one_client
-async def test_other_flags(server: OwnServer, cluster: Cluster) -> None:
-    """When a server comes back without its watch cache, an informer should go on, and a new one be complete, page by page."""
+async def test_informers_work_after_the_watch_cache_is_disabled(server: OwnServer, cluster: Cluster) -> None:
+    """When the server restarts without its watch cache, a running informer should recover, and a new informer should
+    sync with a paginated LIST.
+    """
     await started(server, "")
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, 1200)
@@ -243,8 +247,10 @@ class SlowPages:
 
 
 @pytest.mark.one_client
-async def test_compacted_every_second(server: OwnServer, cluster: Cluster) -> None:
-    """When etcd is compacted every second under a load of writes, an open watch should go on, and a LIST in pages end."""
+async def test_frequent_compaction_stops_neither_watch_nor_list(server: OwnServer, cluster: Cluster) -> None:
+    """When etcd is compacted every second under write load, an open watch should continue, and a paginated LIST should
+    finish.
+    """
     await started(server, WITHOUT_CACHE)  # pages come from etcd itself then
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, MANY)

@@ -57,7 +57,7 @@ async def operate(client: ApiClient, widgets: Resource, namespace: str) -> None:
     await send(client, "DELETE", LEASES.path(namespace, "leader"))
 
 
-async def test_the_role_is_enough(core: Cluster) -> None:
+async def test_generated_role_is_sufficient_on_a_real_server(core: Cluster) -> None:
     """When a user has only the role that the fake server wrote, the same program should do everything on a real server."""
     widgets, namespace = await core.widgets(), await core.namespace()
     made = {"metadata": {"name": "w", "namespace": namespace}, "spec": {}}

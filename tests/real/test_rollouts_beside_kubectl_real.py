@@ -215,7 +215,9 @@ def documented_difference(state: dict, ours: str, kubectl: str) -> str:
 
 
 @pytest.mark.one_client
-async def test_histories(core_kubeconfig: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_rollout_verdicts_match_kubectl(
+    core_kubeconfig: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When a workload passes through any state, it should report success or failure only if kubectl does too."""
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     recorded = {resource: [] for resource in KINDS}

@@ -1,4 +1,4 @@
-"""`scan --print-rules` beside the real server: what the printed rules refuse, let through, and accept."""
+"""Which writes a real API server rejects and accepts under the rules from `scan --print-rules`."""
 
 from __future__ import annotations
 
@@ -156,8 +156,8 @@ async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[t
         assert (await refused(cluster, resource, namespace, spec), found_bad(spec)) == (not good, not good), spec
 
 
-async def test_rules_refuse_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When the printed command has patched the CRD, the server should refuse exactly the objects that the checks would find."""
+async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) -> None:
+    """When the printed command has patched the CRD, the server should reject exactly the objects that fail the checks."""
     resource = await core.widgets(schema=SCHEMA)
     rules = await printed(core, resource, *CHECKS)
     assert [line for line in rules.splitlines() if line.startswith("# Note")] == [
@@ -168,8 +168,10 @@ async def test_rules_refuse_what_checks_find(core: Cluster, printed: Any) -> Non
     await agrees_with_checks(core, resource, SPECS)
 
 
-async def test_the_policy_refuses_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When kubectl has applied the printed policy, the server should do the same, also where the CRD can have no rule."""
+async def test_admission_policy_rejects_what_checks_find(core: Cluster, printed: Any) -> None:
+    """When the printed admission policy is applied, the server should reject exactly the objects that fail the checks,
+    even for fields that cannot have a CRD rule.
+    """
     resource = await core.widgets(schema=SCHEMA)
     more = [
         ({"free": {"timeout": "1m"}, "many": ["1m"]}, True),
@@ -184,9 +186,9 @@ async def test_the_policy_refuses_what_checks_find(core: Cluster, printed: Any) 
         await agrees_with_checks(core, resource, [*SPECS, *more])
 
 
-async def test_before_and_after_a_rule(core: Cluster, printed: Any) -> None:
-    """When the rule comes to a cluster with a bad object, the server should refuse new bad values, let that object be edited
-    elsewhere (its rules look only at what changes: ratcheting, on since Kubernetes 1.30), and accept the fix.
+async def test_new_rule_keeps_an_existing_invalid_object_editable(core: Cluster, printed: Any) -> None:
+    """When a rule is added while an invalid object exists, the server should reject new invalid values, but accept the
+    fix and edits of other fields (validation ratcheting, enabled since Kubernetes 1.30).
     """
     resource = await core.widgets(schema=SCHEMA)
     namespace = await core.namespace()
@@ -231,8 +233,8 @@ async def test_before_and_after_a_rule(core: Cluster, printed: Any) -> None:
 
 
 async def test_the_policy_lets_unchanged_values_pass(core: Cluster, printed: Any) -> None:
-    """When a policy sees an update of a bad object that leaves the field alone, its expression should hold: a policy does not
-    ratchet by itself.
+    """When an update leaves an invalid field unchanged, the printed policy should allow it, although admission policies
+    have no built-in ratcheting.
     """
     resource = await core.widgets(schema=SCHEMA)
     namespace = await core.namespace()

@@ -70,8 +70,8 @@ def judged(check: checks.Check, resource: Resource, spec: Any) -> list[str]:
     return sorted({path_text(problem.path) for problem in check(KubeObject.parse(json.dumps(body).encode()))})
 
 
-async def test_every_word_of_a_schema(crd: Cluster) -> None:
-    """When a spec is put to the server and to the check, both should name the same fields, for every word and format."""
+async def test_every_schema_keyword_agrees_with_the_server(crd: Cluster) -> None:
+    """When the server and the check validate a spec, they should report the same fields for every keyword and format."""
     resource = await crd.widgets(schema=SPEC_SCHEMA)
     check = checks.schema(crd_with({**SPEC_SCHEMA}))
     namespace = await crd.namespace()
@@ -121,9 +121,9 @@ STORED: dict[str, tuple[dict[str, Any], list[str]]] = {
 }
 
 
-async def test_objects_that_a_later_schema_rejects(crd: Cluster) -> None:
-    """When objects are stored under a loose NodePool CRD and the published one comes, the check should find, before that,
-    exactly those that the server refuses then when they are written anew; a write that changes none of it is let through.
+async def test_check_predicts_what_a_stricter_schema_rejects(crd: Cluster) -> None:
+    """When objects were stored under a loose NodePool schema, the check should find exactly those that the published
+    schema rejects on creation, although unchanged updates still succeed.
     """
     strict = published()
     loose = copy.deepcopy(strict)

@@ -113,14 +113,14 @@ async def _sent(widgets: Widgets, shard: Shard) -> set[str]:
     return {item["metadata"]["name"] for item in found["items"]}
 
 
-async def test_shards(cluster: Cluster) -> None:
-    """When the server does not know shards, each object should still belong to exactly one."""
+async def test_each_object_is_in_exactly_one_shard(cluster: Cluster) -> None:
+    """When the server does not support sharding, each object should still belong to exactly one shard."""
     widgets = await _widgets(cluster)
     await _list_and_watch(widgets, limit=4)
 
 
-async def test_shards_by_the_server(selecting_server: OwnServer, package: str) -> None:
-    """When the server selects, it should select the same objects as we do, and send no others."""
+async def test_server_side_sharding_matches_client_side_sharding(selecting_server: OwnServer, package: str) -> None:
+    """When the server supports sharding, it should send exactly the objects that the client would select."""
     async with selecting_server.cluster(package) as cluster:
         widgets = await _widgets(cluster)
         await _list_and_watch(widgets, limit=4)
@@ -217,12 +217,12 @@ async def _share(cluster: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_replicas(crd: Cluster) -> None:
+async def test_each_object_belongs_to_exactly_one_replica(crd: Cluster) -> None:
     """When three processes share the work, every object should be with exactly one, also after one of them was killed."""
     await _share(crd)
 
 
-async def test_replicas_of_a_server_that_selects(selecting_server: OwnServer) -> None:
-    """When the server selects for them, it should be the same."""
+async def test_each_object_belongs_to_one_replica_with_server_side_sharding(selecting_server: OwnServer) -> None:
+    """When replicas use server-side sharding, each object should belong to exactly one replica."""
     async with selecting_server.cluster() as cluster:
         await _share(cluster)

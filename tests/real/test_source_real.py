@@ -46,7 +46,7 @@ def _names(items: Sequence[object]) -> list[str]:
     return [item.object.name for item in items if isinstance(item, Item)]
 
 
-async def test_list(cluster: Cluster) -> None:
+async def test_list_returns_every_object_and_the_resource_version(cluster: Cluster) -> None:
     """When a collection is listed, it should give every object with its identity, its bytes and the list's version."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     versions = await _fill(cluster, widgets, namespace, 3)
@@ -61,8 +61,8 @@ async def test_list(cluster: Cluster) -> None:
     assert int(page.resource_version) >= int(versions[-1])
 
 
-async def test_pages(cluster: Cluster) -> None:
-    """When a list comes in pages, it should be one moment's list, each object once, with a token on all but the last."""
+async def test_paginated_list_is_a_consistent_snapshot(cluster: Cluster) -> None:
+    """When a LIST is paginated, it should return one consistent snapshot with each object once."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await _fill(cluster, widgets, namespace, 5)
     source = ApiListerWatcher(cluster.client, widgets)
@@ -75,7 +75,7 @@ async def test_pages(cluster: Cluster) -> None:
     assert len({page.resource_version for page in pages}) == 1
 
 
-async def test_selectors(cluster: Cluster) -> None:
+async def test_list_honours_the_namespace_and_selectors(cluster: Cluster) -> None:
     """When a source has a namespace or selectors, it should list what they select."""
     widgets, namespace, other = await cluster.widgets(), await cluster.namespace(), await cluster.namespace()
     await _fill(cluster, widgets, namespace, 3)
@@ -91,8 +91,8 @@ async def test_selectors(cluster: Cluster) -> None:
     assert found == {"all": 4, "namespace": 3, "labels": 2, "fields": 1}
 
 
-async def test_watch(cluster: Cluster) -> None:
-    """When objects change, a watch should tell every change in order, from the version it began at."""
+async def test_watch_delivers_every_change_in_order(cluster: Cluster) -> None:
+    """When objects change, a watch should deliver every change since its resourceVersion, in order."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     source = ApiListerWatcher(cluster.client, widgets, namespace=namespace, label_selector="tier=gold")
     start = (await source.list(ListOptions())).resource_version
@@ -119,8 +119,8 @@ async def test_watch(cluster: Cluster) -> None:
     assert seen == [("w0", "0"), ("w2", "2"), ("w0", "7"), ("w2", gone), ("w0", gone)]
 
 
-async def test_end_of_a_watch(cluster: Cluster) -> None:
-    """When a watch's time is over, it should end without an error, with a bookmark that has moved on."""
+async def test_watch_times_out_cleanly_with_a_newer_bookmark(cluster: Cluster) -> None:
+    """When a watch times out, it should end without an error, after a bookmark with a newer resourceVersion."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     source = ApiListerWatcher(cluster.client, widgets, namespace=namespace, label_selector="tier=gold")
     start = (await source.list(ListOptions())).resource_version
@@ -140,7 +140,7 @@ async def test_end_of_a_watch(cluster: Cluster) -> None:
     assert not bookmarks[-1].initial_events_end
 
 
-async def test_not_served(cluster: Cluster) -> None:
+async def test_unserved_resource_raises_404(cluster: Cluster) -> None:
     """When a resource is not served, it should be an ApiError of 404, for LIST and WATCH."""
     source = ApiListerWatcher(cluster.client, Resource("nobody.kube-informer.test", "v1", "things"))
     with pytest.raises(ApiError) as caught:
@@ -152,8 +152,10 @@ async def test_not_served(cluster: Cluster) -> None:
     assert caught.value.status == 404
 
 
-async def test_forbidden(core: Cluster) -> None:
-    """When a user has no right, it should be an ApiError of 403 that names both, and no reason to fetch a new token."""
+async def test_forbidden_request_raises_403_without_a_token_refresh(core: Cluster) -> None:
+    """When an RBAC permission is missing, it should raise a 403 that names the user and the verb, and not refresh the
+    token.
+    """
     fetched: list[str] = []
 
     async def fetch() -> None:
@@ -170,8 +172,8 @@ async def test_forbidden(core: Cluster) -> None:
     assert (caught.value.status, fetched) == (403, [])
 
 
-async def test_unauthorized(core: Cluster) -> None:
-    """When a token is wrong, it should be an ApiError of 401 after asking for a fresh one; with that one it goes on."""
+async def test_invalid_token_raises_401_and_is_refreshed(core: Cluster) -> None:
+    """When the token is invalid, it should fetch a new token and raise a 401, and the next request should succeed."""
     client = await core.api_client(kubeconfig=await core.account(may_read(NAMESPACES)))
     right = client.configuration.api_key["BearerToken"]
     client.configuration.api_key["BearerToken"] = "Bearer rotated-away"
@@ -195,8 +197,10 @@ print(json.dumps({"apiVersion": "client.authentication.k8s.io/v1", "kind": "Exec
 
 
 @pytest.mark.real_time
-async def test_exec_plugin(core: Cluster, package: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the token of an exec plugin is taken no more, a factory's informer should go on with a fresh one by itself."""
+async def test_rejected_exec_plugin_token_is_refreshed(
+    core: Cluster, package: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When the server rejects an exec plugin's token, a factory's informer should fetch a new token and sync."""
     content = yaml.safe_load(core.kubeconfig.read_text())
     plugin, token, kubeconfig = (tmp_path / name for name in ("plugin.py", "token", "config"))
     plugin.write_text(PLUGIN)
@@ -216,8 +220,10 @@ async def test_exec_plugin(core: Cluster, package: str, tmp_path: Path, monkeypa
             await until(lambda: "default" in namespaces.lister)  # a server makes it soon after its first start
 
 
-async def test_what_is_kept_of_objects(cluster: Cluster) -> None:
-    """When managed fields or anything but metadata are not wanted, they should be in no object, listed or watched."""
+async def test_unwanted_fields_are_dropped_from_lists_and_watches(cluster: Cluster) -> None:
+    """When `managed_fields=False` or `metadata_only=True` is set, it should omit the unwanted fields from listed and
+    watched objects.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await _fill(cluster, widgets, namespace, 2)
     whole = await cluster.get(widgets, "w1", namespace=namespace)
@@ -256,8 +262,8 @@ async def _stream(cluster: Cluster, widgets: Resource, *, until: int, timeout: i
     return seen
 
 
-async def test_streaming_list(core: Cluster) -> None:
-    """When a server streams lists, every object should come first, then one bookmark with the mark."""
+async def test_streaming_list_ends_with_the_initial_events_bookmark(core: Cluster) -> None:
+    """When the server streams a list, it should send every object and then the initial-events-end bookmark."""
     await core.require_streaming_lists()
     widgets, namespace = await core.widgets(), await core.namespace()
     versions = await _fill(core, widgets, namespace, 3)
@@ -269,8 +275,10 @@ async def test_streaming_list(core: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_no_streaming_list(old: Cluster) -> None:
-    """When a server is too old for streaming lists, it should refuse, or never send the mark: there is no false end."""
+async def test_old_server_never_sends_the_initial_events_bookmark(old: Cluster) -> None:
+    """When the server is too old for streaming lists, it should reject the request or never send the initial-events-end
+    bookmark.
+    """
     widgets, namespace = await old.widgets(), await old.namespace()
     await _fill(old, widgets, namespace, 2)
     try:
@@ -282,7 +290,7 @@ async def test_no_streaming_list(old: Cluster) -> None:
 
 
 @pytest.mark.one_client
-async def test_published_node_pools(core: Cluster) -> None:
+async def test_invalid_nodepool_duration_is_listed_as_stored(core: Cluster) -> None:
     """When node pools of the published CRD are listed, a drain timeout without a unit should arrive as it was stored."""
     assert await core.nodepools() == NODEPOOLS
     namespace = await core.namespace()

@@ -11,7 +11,7 @@ from tests.real.draining import Pool
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_the_grace_period(core: Cluster) -> None:
+async def test_pod_is_removed_when_its_grace_period_ends(core: Cluster) -> None:
     """When a pod would take longer to stop than its grace period, it should be removed at the end of that period."""
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
@@ -24,7 +24,7 @@ async def test_the_grace_period(core: Cluster) -> None:
     await wait_until(removed)
 
 
-async def test_a_dead_node(core: Cluster) -> None:
+async def test_pods_of_a_dead_node_become_unhealthy(core: Cluster) -> None:
     """When a node dies, a PodDisruptionBudget should no longer count its pods as healthy."""
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)

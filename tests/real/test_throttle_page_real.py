@@ -15,7 +15,7 @@ from tests.real.draining import Pool, record
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_prompt_resumption(core: Cluster) -> None:
+async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster) -> None:
     """When a PDB begins to allow a disruption, the loop should resume long before the throttle's interval is over."""
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
@@ -41,7 +41,7 @@ async def test_prompt_resumption(core: Cluster) -> None:
 
 
 @pytest.mark.parametrize("page", [README, "throttle"])
-async def test_the_blocking_client(core: Cluster, page: str) -> None:
+async def test_blocking_pass_skips_deleted_pods_and_requeues(core: Cluster, page: str) -> None:
     """When pods vanish before and after a blocked one, the pass should evict the rest and requeue after the interval."""
     kubernetes = pytest.importorskip("kubernetes")
     pool = Pool(core, await core.namespace())

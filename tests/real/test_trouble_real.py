@@ -30,8 +30,12 @@ async def until(condition: Callable[[], object]) -> None:
     await wait_until(ask)
 
 
-async def test_an_optional_kind(core: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a CRD is installed and deleted, it should be followed with no other right than to read the kind; a 403 is no absence."""
+async def test_optional_informer_tracks_crd_installation_and_removal(
+    core: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a CRD is installed and deleted, it should detect both with only the permission to read that kind, and not
+    treat a 403 as an uninstalled CRD.
+    """
     monkeypatch.setattr("informer.client.optional.POLL_SECONDS", 1.5)
     widgets, namespace = await core.widgets(), await core.namespace()
     gadgets = evolve(widgets, plural="gadgets", kind="Gadget")
@@ -51,8 +55,8 @@ async def test_an_optional_kind(core: Cluster, monkeypatch: pytest.MonkeyPatch) 
         assert informer.size == 0
 
 
-async def test_an_uninstall_during_an_outage(core: Cluster) -> None:
-    """When a CRD is deleted while no watch is open, the server's word that it is gone should empty the cache."""
+async def test_crd_removal_is_detected_without_a_watch(core: Cluster) -> None:
+    """When a CRD is deleted while no watch is open, a later LIST should report that it is not installed."""
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
     await core.discovered(widgets)
@@ -76,8 +80,8 @@ async def test_an_uninstall_during_an_outage(core: Cluster) -> None:
     await wait_until(uninstalled)
 
 
-async def test_a_version_is_no_longer_served(core: Cluster) -> None:
-    """When a CRD moves to another version, it should not pass for uninstalled: its objects still exist."""
+async def test_unserved_version_is_not_treated_as_an_uninstall(core: Cluster) -> None:
+    """When a CRD stops serving the watched version, it should keep its cache and still report the CRD as installed."""
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
     await core.discovered(widgets)
@@ -92,7 +96,7 @@ async def test_a_version_is_no_longer_served(core: Cluster) -> None:
         assert (informer.size, informer.health.installed) == (1, True)
 
 
-async def test_a_forbidden_namespace(core: Cluster) -> None:
+async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> None:
     """When the RoleBinding of one namespace is late, it should hold up only that namespace."""
     early, late, runs = await core.namespace(), await core.namespace(), Calls()
     kubeconfig = await core.account()
@@ -113,8 +117,10 @@ async def test_a_forbidden_namespace(core: Cluster) -> None:
         await until(lambda: f"{late}/c" in runs)
 
 
-async def test_a_lost_label(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object loses its label, it should get a warning; with the option it should be finalized, after a restart too."""
+async def test_unselected_object_is_finalized_only_on_request(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """When an object stops matching the label selector, it should warn, or with `unselected=True` finalize the object,
+    even after a restart.
+    """
     namespace, finalized = await core.namespace(), Calls()
     role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}
     api = await core.api_client(kubeconfig=await core.account(role))

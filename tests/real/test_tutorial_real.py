@@ -23,8 +23,8 @@ def tutorial(monkeypatch: pytest.MonkeyPatch) -> Any:
     return importlib.import_module("tutorial")
 
 
-async def test_tutorial(core: Cluster, tutorial: Any) -> None:
-    """When a website is stored, it should get its ConfigMap and a status with every member that the operator writes."""
+async def test_tutorial_operator_writes_the_config_map_and_status(core: Cluster, tutorial: Any) -> None:
+    """When a Website is created, it should get its ConfigMap and a status with every field that the operator writes."""
     crd = yaml.safe_load((DOCS / "examples" / "websites.crd.yaml").read_text())
     await core.lock(crd["metadata"]["name"])
     try:

@@ -1,4 +1,4 @@
-"""Two API servers of one etcd behind a balancer. Everything of an operator is connected to one of them when it gets into trouble."""
+"""Two API servers share an etcd behind a load balancer, and the server that the operator uses fails."""
 
 from __future__ import annotations
 
@@ -156,8 +156,8 @@ async def operator(
     assert not fatal
 
 
-async def test_restarted(server: OwnServer) -> None:
-    """When a server is killed, and comes back without an API group, the operator should go on and hear of no deletion."""
+async def test_server_without_an_api_group_causes_no_false_deletions(server: OwnServer) -> None:
+    """When one server restarts without an API group, the operator should continue and see no deletion."""
     async with scene(server, InformerOptions()) as it:
         namespace, deleted = it.stream.namespace, []
         await it.stream.cluster.create(BUDGETS, {"metadata": {"name": "b", "namespace": namespace}, "spec": {}})
@@ -178,8 +178,10 @@ async def test_restarted(server: OwnServer) -> None:
     assert it.stream.longest_lie < SLACK
 
 
-async def test_vanished(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a server vanishes and its connections stay open, the informer should move on after the silence, without an error."""
+async def test_informer_fails_over_from_a_silent_server(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a server vanishes and its connections stay open, it should switch servers after the silence timeout, without
+    an error.
+    """
     monkeypatch.setattr(timeouts, "WATCH_SILENCE", SILENCE)
     async with scene(server, InformerOptions()) as it:
         last_error = it.stream.informer.health.last_error  # a server that has just started may have refused
@@ -190,8 +192,8 @@ async def test_vanished(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> N
     assert it.stream.informer.health.last_error == last_error
 
 
-async def test_lost_etcd(server: OwnServer) -> None:
-    """When a server loses etcd and goes on serving, the informer should move on with the end of its watch."""
+async def test_informer_fails_over_from_a_server_without_etcd(server: OwnServer) -> None:
+    """When a server loses etcd but keeps serving, it should switch servers once its watch times out."""
     async with scene(server, InformerOptions(watch_timeout=8)) as it:
         it.second.to_etcd.vanish(it.good + 1)
         it.front.ports = [it.good]  # as a balancer that asks /readyz; the open connections stay

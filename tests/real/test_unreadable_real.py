@@ -91,10 +91,12 @@ async def scan(cluster: Cluster, capsys: pytest.CaptureFixture[str], *arguments:
     return bad
 
 
-async def test_conversion(
+async def test_scan_finds_the_object_that_fails_conversion(
     server: OwnServer, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a webhook fails for one object, the log's command should name it, and that command's command should fix it."""
+    """When a conversion webhook fails for one object, the logged scan command should find the object and print a
+    command that fixes it.
+    """
     async with (
         server.cluster() as cluster,
         widgets_with_webhook(server, cluster),
@@ -120,7 +122,9 @@ async def test_conversion(
         )
 
 
-async def test_decryption(server: OwnServer, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_scan_finds_every_secret_that_cannot_be_decrypted(
+    server: OwnServer, capsys: pytest.CaptureFixture[str]
+) -> None:
     """When the key of some Secrets is lost, it should name each, although the server names only the first."""
     lost = [coded(f"/registry/secrets/{key}".encode()) for key in ("default/b", "default/c", "kube-public/e")]
     async with server.cluster() as cluster:

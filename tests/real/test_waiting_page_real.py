@@ -23,7 +23,9 @@ def in_namespace(stage: Stage, wait):
     return lambda *arguments, **keywords: wait(*arguments, **keywords | {"namespace": stage.namespace})
 
 
-async def test_job(core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+async def test_job_wait_raises_on_failure_and_returns_on_completion(
+    core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys
+) -> None:
     """When a Job fails and its successor completes, the blocking program should raise, and then print the time."""
     config = pytest.importorskip("kubernetes.config")
     names = program("waiting", "wait_for_migration")
@@ -43,7 +45,9 @@ async def test_job(core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsy
     assert "completed at 20" in capsys.readouterr().out
 
 
-async def test_pods_by_label(core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pod_wait_ignores_terminating_and_completed_pods(
+    core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When no pod matches, or only terminating and completed pods do, it should wait for a Deployment's pods."""
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
@@ -71,7 +75,7 @@ async def test_pods_by_label(core_kubeconfig: Path, monkeypatch: pytest.MonkeyPa
         await stage.delete(PODS, "terminating", "gracePeriodSeconds=0")
 
 
-async def test_operator(core_kubeconfig: Path) -> None:
+async def test_operator_condition_tracks_the_rollout(core_kubeconfig: Path) -> None:
     """When a rollout succeeds, gets stuck and is repaired, the Website's condition and `check_rollout` should follow."""
     operator, check = program("waiting", "add_website_controller"), program("waiting", "check_rollout")
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:

@@ -1,6 +1,7 @@
-"""The traps of waiting, each beside `kubectl wait` or `kubectl rollout status`. docs/waiting.md explains the differences.
+"""Edge cases of waits, compared with `kubectl wait` or `kubectl rollout status`.
 
-The scenes mostly wait for controllers, so the first test plays them all at once, and each test reports one outcome.
+docs/waiting.md explains the differences. The scenarios mostly wait for controllers, so the first test runs them all
+concurrently, and each test reports one outcome.
 """
 
 from __future__ import annotations
@@ -437,8 +438,10 @@ def outcomes(kubeconfig: Path) -> dict[str, BaseException | None]:
 
 
 @pytest.mark.parametrize("name", SCENES)
-def test_trap(name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a wait and kubectl meet the same trap, each should give the verdict that the manual states."""
+def test_wait_and_kubectl_give_the_documented_verdicts(
+    name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a wait and kubectl meet the same edge case, each should give the documented verdict."""
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:
         raise failure

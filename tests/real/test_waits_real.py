@@ -65,8 +65,8 @@ async def watched_by(cluster: Cluster, count: int) -> None:
     await wait_until(reached)
 
 
-async def test_restart_and_expired_version(server: OwnServer, cluster: Cluster) -> None:
-    """When the server is killed, and forgets its history before the waits get through again, they should succeed."""
+async def test_waits_survive_a_restart_and_an_expired_version(server: OwnServer, cluster: Cluster) -> None:
+    """When the server restarts and etcd is compacted before the waits reconnect, they should relist and succeed."""
     namespace = await cluster.namespace()
     for name in ("done", "deleted"):
         await create(cluster, namespace, name)
@@ -101,7 +101,7 @@ def through(front, server: OwnServer, cluster: Cluster):
 
 
 @pytest.mark.parametrize("noticed_by", ["silence", "timeout"])
-async def test_dead_connection(
+async def test_wait_survives_a_silently_dead_connection(
     noticed_by, server: OwnServer, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the watch's connection dies silently, it should succeed on a new watch, or by the list at the timeout."""
@@ -132,7 +132,7 @@ async def test_dead_connection(
 
 
 @pytest.mark.parametrize("client", ["connect", "kubernetes_asyncio", "blocking.connect", "kubernetes"])
-async def test_many(client: str, cluster: Cluster) -> None:
+async def test_concurrent_waits_do_not_block_other_requests(client: str, cluster: Cluster) -> None:
     """When 200 waits share a client, all should watch at once, and the client should still serve other requests."""
     namespace = await cluster.namespace()
     names = [f"secret-{number}" for number in range(MANY)]

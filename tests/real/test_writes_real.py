@@ -105,8 +105,8 @@ async def place(core: Cluster) -> Place:
     return made
 
 
-async def test_whose_object(cluster: Cluster):
-    """When no cache knows an object, it should be the server that tells whose it is, and whether it is still the same."""
+async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster: Cluster):
+    """When an object is not cached, it should learn from the server who owns the object and whether it was recreated."""
     widgets, place = await cluster.widgets(), Place(cluster, await cluster.namespace())
     children = SECRETS if cluster.serves_core else await cluster.widgets()
     member = "data" if cluster.serves_core else "spec"
@@ -142,8 +142,8 @@ async def test_whose_object(cluster: Cluster):
     assert (await place.objects(widgets))["a"].keys() == {"apiVersion", "kind", "metadata"}
 
 
-async def test_orphaned_claim(core: Cluster, place: Place):
-    """When the owner is deleted with --cascade=orphan during its run, its volume claim should stay."""
+async def test_orphaned_pvc_is_not_adopted_again(core: Cluster, place: Place):
+    """When the owner is deleted with --cascade=orphan during its reconcile, it should leave the PVC orphaned."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
         await context.apply(CLAIMS, {"metadata": {"name": "data"}, "spec": spec})
@@ -155,8 +155,10 @@ async def test_orphaned_claim(core: Cluster, place: Place):
     assert not claim["metadata"].keys() & {"ownerReferences", "deletionTimestamp"}
 
 
-async def test_references_of_the_author(core: Cluster, place: Place):
-    """When a body names owners, it should be refused for one in another namespace, and pass for a cluster-scoped one."""
+async def test_owner_in_another_namespace_is_rejected(core: Cluster, place: Place):
+    """When a body has owner references, it should reject an owner in another namespace and accept a cluster-scoped
+    owner.
+    """
     far = await Place(core, await core.namespace()).create(SECRETS, "far")
     namespace = await core.get(NAMESPACES, place.name)
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -169,8 +171,10 @@ async def test_references_of_the_author(core: Cluster, place: Place):
     assert owners((await place.objects(CONFIG_MAPS))["c"]) == [place.name]
 
 
-async def test_foreground(core: Cluster, place: Place):
-    """When the owner is deleted in the foreground, it should wait for its objects, and its finalizer's job last until it is done."""
+async def test_foreground_deletion_waits_for_dependents_and_the_finalizer(core: Cluster, place: Place):
+    """When the owner is deleted in the foreground, it should wait for its dependents, and an object that its finalizer
+    creates should last until the finalizer is done.
+    """
     jobs, done = set(), asyncio.Event()
 
     async def reconcile(_, context):
@@ -209,8 +213,10 @@ def deployment(image: str = "web:1") -> dict[str, Any]:
     }
 
 
-async def test_no_needless_write(core: Cluster, place: Place):
-    """When the server normalises values and others write their own fields, it should send nothing until one of ours changes."""
+async def test_apply_is_skipped_until_an_owned_field_changes(core: Cluster, place: Place):
+    """When the server normalizes values and other managers write their own fields, it should skip the apply until a
+    field that it owns changes.
+    """
     secret = {"metadata": {"name": "web"}, "stringData": {"a": "b"}}
     cases = [
         (
@@ -235,8 +241,10 @@ async def test_no_needless_write(core: Cluster, place: Place):
                 assert len(context.writes) - before == expected
 
 
-async def test_a_quarrel(core: Cluster, place: Place, caplog):
-    """When another program keeps setting an image, it should be named with that field, and with a command that works."""
+async def test_write_fight_warning_names_the_field_and_the_other_manager(core: Cluster, place: Place, caplog):
+    """When another client keeps changing an image, it should log that field manager, the field and a working diagnostic
+    command.
+    """
 
     async def reconcile(_, context):
         await context.apply(DEPLOYMENTS, deployment(), adopt=False)
@@ -253,8 +261,10 @@ async def test_a_quarrel(core: Cluster, place: Place, caplog):
     assert "manager: shop" in await core.shell(line.message.partition("run: ")[2].replace(" --watch", ""))
 
 
-async def test_what_the_server_says(core: Cluster, place: Place, caplog):
-    """When the server drops a field, it should be logged once; when it quotes a Secret, that should not be shown."""
+async def test_server_warnings_are_logged_once_and_secrets_are_redacted(core: Cluster, place: Place, caplog):
+    """When the server warns about an unknown field or quotes a Secret in an error, it should log the warning once and
+    redact the Secret.
+    """
     await place.create(SECRETS, "s", data={"a": "aHVudGVyMg=="})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
         for _ in range(3):
@@ -269,8 +279,8 @@ async def test_what_the_server_says(core: Cluster, place: Place, caplog):
     assert "192837465" not in str(applied.value)
 
 
-async def test_a_namespace_that_is_deleted(core: Cluster, place: Place, caplog):
-    """When its namespace is being deleted, it should be no error that a run cannot create anything."""
+async def test_write_to_a_terminating_namespace_logs_no_error(core: Cluster, place: Place, caplog):
+    """When a reconcile cannot create an object because the namespace is terminating, it should not log an error."""
     caplog.set_level(logging.INFO, "informer.controller")
     doomed = Place(core, await core.namespace())
     await core.create(SECRETS, {"metadata": {"name": "hold", "namespace": doomed.name, "finalizers": HOLD}})
@@ -312,8 +322,10 @@ OLD_RULES = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["create"
 @pytest.mark.parametrize(
     ("role", "blocks"), [("adopting", [True, True]), ("safe", [True, None]), ("old", [None, None])]
 )
-async def test_openshift(openshift, caplog, role, blocks):
-    """When owner references need rights, it should write new objects and those of an older version with each generated role."""
+async def test_apply_works_when_owner_reference_permissions_are_enforced(openshift, caplog, role, blocks):
+    """When owner references require RBAC permissions, as on OpenShift, it should write new objects and those of an
+    earlier release with each generated Role.
+    """
     async with openshift.cluster() as cluster:
         rules = OLD_RULES if role == "old" else await generated_rules(role == "adopting")
         api = await cluster.api_client(kubeconfig=await cluster.account(*rules))
@@ -337,8 +349,10 @@ async def test_openshift(openshift, caplog, role, blocks):
     assert len(Log(caplog).at(logging.WARNING, "blockOwnerDeletion")) == (role != "adopting")
 
 
-async def test_the_old_role(core: Cluster, place: Place):
-    """When the role has only the verbs of the writes themselves, it should suffice for conflicts, take-overs and other owners."""
+async def test_role_with_only_the_write_verbs_is_sufficient(core: Cluster, place: Place):
+    """When the Role has only the verbs of the writes themselves, it should still handle conflicts, adoption and other
+    owners.
+    """
     patching = {"apiGroups": ["policy"], "resources": [OWNERS.plural, f"{OWNERS.plural}/status"], "verbs": ["patch"]}
     api = await core.api_client(kubeconfig=await core.account(*OLD_RULES, patching))
     parent = [reference(await place.create(SECRETS, "parent"))]

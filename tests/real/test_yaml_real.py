@@ -31,7 +31,7 @@ def by_kubectl(file: Path, data: bytes) -> Any:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
-def test_values(file: Path, encoding: str) -> None:
+def test_ambiguous_scalars_are_read_as_in_kubectl(file: Path, encoding: str) -> None:
     """When a file has words that look almost like numbers, dates or booleans, it should be read as kubectl reads it."""
     chance = random.Random(encoding)
     pieces = [*"0011789._+-eExXobyNT~=é", ":3", "0x", "inf", "on", "2024-01-01"]
@@ -44,8 +44,8 @@ def test_values(file: Path, encoding: str) -> None:
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_refusals(file: Path, case: str) -> None:
-    """When the reader refuses a file, kubectl should refuse it too."""
+def test_kubectl_rejects_the_same_files(file: Path, case: str) -> None:
+    """When the reader rejects a file, kubectl should reject it too."""
     with pytest.raises(subprocess.CalledProcessError) as raised:
         by_kubectl(file, f"{HEAD}- {REFUSED[case]}".encode())
     assert b"error converting YAML to JSON" in raised.value.stderr
