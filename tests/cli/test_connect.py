@@ -30,10 +30,12 @@ def config(path: Path, *contexts: str, current: str = "", server: str = "http://
     return path
 
 
-async def test_files_of_a_team(
+async def test_files_in_kubeconfig_variable_are_merged(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cli: Cli
 ) -> None:
-    """When the cluster stands in one file and the user in another, with a file of their own, both should be found."""
+    """When KUBECONFIG lists one file with the cluster and another with a user's relative `tokenFile`, it should
+    connect.
+    """
     whole = json.loads(server.kubeconfig(tmp_path / "k").read_text())
     (tmp_path / "own").mkdir()
     (tmp_path / "own" / "token").write_text("t1")
@@ -48,8 +50,8 @@ async def test_files_of_a_team(
     assert (done.code, done.err.count("error")) == (0, 0)
 
 
-async def test_namespace_of_the_context(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When no namespace is given, the context's should be looked into."""
+async def test_namespace_defaults_to_that_of_the_context(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
+    """When no namespace is given, it should scan the namespace of the kubeconfig context."""
     path = config(tmp_path / "k", "c", current="c", server=server.url)
     content = json.loads(path.read_text())
     content["clusters"][0]["cluster"]["server"] = server.url
@@ -64,8 +66,10 @@ async def test_namespace_of_the_context(server: FakeApiServer, cli: Cli, tmp_pat
     assert (await cli(*arguments, "-n", "default")).out.count("there") > 0
 
 
-async def test_impossible_namespace_of_the_context(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When the context's namespace cannot be one, one line should say so, unless another is named."""
+async def test_invalid_context_namespace_is_an_error_unless_overridden(
+    server: FakeApiServer, cli: Cli, tmp_path: Path
+) -> None:
+    """When the context's namespace is not a valid name, it should exit with 2 unless `-n` overrides it."""
     content = json.loads(server.kubeconfig(tmp_path / "k").read_text())
     content["contexts"][0]["context"]["namespace"] = "team*"
     (tmp_path / "k").write_text(json.dumps(content))
@@ -76,14 +80,14 @@ async def test_impossible_namespace_of_the_context(server: FakeApiServer, cli: C
     assert (await cli(*asked, "-n", "team")).code == 0
 
 
-async def test_bad_kubeconfig(cli: Cli, tmp_path: Path) -> None:
+async def test_unknown_context_lists_the_available_ones(cli: Cli, tmp_path: Path) -> None:
     """When the context is not in the kubeconfig, it should end with one line that lists those that are."""
     path = config(tmp_path / "k", "a", "b", current="a")
     done = await cli("scan", "pods", "--kubeconfig", str(path), "--context", "x")
     assert (done.code, done.err) == (2, f"error: {path} has no context x; choose one of: a, b\n")
 
 
-async def test_nobody_there(cli: Cli, tmp_path: Path) -> None:
+async def test_unreachable_server_is_named_without_its_password(cli: Cli, tmp_path: Path) -> None:
     """When nothing listens at the server's address, it should name it and the context, but no password in the address."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -95,7 +99,7 @@ async def test_nobody_there(cli: Cli, tmp_path: Path) -> None:
 
 
 @pytest.mark.real_time
-async def test_exec_plugin(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
+async def test_token_of_an_exec_plugin_is_used(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
     """When the user is an exec plugin, its token should be used."""
     server.tokens = {"t1"}
     path = write(tmp_path / "k", server.url, me=Plugin(tmp_path / "plugin", token="t1").user)

@@ -35,8 +35,8 @@ async def server() -> AsyncIterator[Simulation]:
         yield running
 
 
-async def test_as_in_a_script(server: Simulation, cli: Cli) -> None:
-    """When a script's line for kubectl is run, it should drain with those options, and print plain lines."""
+async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
+    """When it is given the flags of `kubectl drain`, it should drain with those options and print plain lines."""
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     stay = [server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1", "db")]
     flags = "--force node/n1 --delete-emptydir-data=true --ignore-daemonsets --grace-period 7 --pod-selector=app!=db"
@@ -84,8 +84,10 @@ async def test_as_in_a_script(server: Simulation, cli: Cli) -> None:
         "--cache-dir drain drain -v n0 --ignore-daemonsets --delete-emptydir-data --skip-wait-for-delete-timeout -1",
     ],
 )
-async def test_lines_of_public_scripts(server: Simulation, cli: Cli, kubeconfig: Path, line: str) -> None:
-    """When the name of kubectl is replaced in a script, the rest of its line should drain the node, and no other."""
+async def test_kubectl_command_lines_of_public_scripts_work(
+    server: Simulation, cli: Cli, kubeconfig: Path, line: str
+) -> None:
+    """When it replaces kubectl in a public script's command line, it should drain the named node and no other."""
     server.pod("n0", volumes=[{"emptyDir": {}}])
     agent, other = server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1")
     outcome = await cli(*(word.replace("FILE", str(kubeconfig)) for word in line.split()))
@@ -94,20 +96,20 @@ async def test_lines_of_public_scripts(server: Simulation, cli: Cli, kubeconfig:
 
 
 @pytest.mark.parametrize(("flag", "verbose"), [("-v", True), ("-v=2", True), ("--v 10", True), ("-v 0", False)])
-def test_levels(flag: str, verbose: bool) -> None:
+def test_verbosity_level_is_not_parsed_as_a_node(flag: str, verbose: bool) -> None:
     """When `-v` has a level, any but 0 should show the log, and none should be taken for a node."""
     options = parse(["drain", *flag.split(), "n0"])
     assert (options.verbose, options.nodes) == (verbose, ["n0"])
 
 
-async def test_a_secret_before_the_command(server: Simulation, cli: Cli) -> None:
-    """When a flag that is not honoured stands before `drain`, it should be named without its value."""
+async def test_unsupported_leading_flag_is_named_without_its_value(server: Simulation, cli: Cli) -> None:
+    """When an unsupported flag such as `--token` precedes `drain`, it should name the flag but not its value."""
     error = (await cli("--token", "s3cret", "drain", "n0")).error
     assert ("does not take --token" in error, "s3cret" in error, server.requests) == (True, False, []), error
 
 
-async def test_without_evictions(server: Simulation, cli: Cli) -> None:
-    """When evictions are disabled, it should delete a pod past its closed budget, and say that budgets are bypassed."""
+async def test_disable_eviction_bypasses_pdbs_with_a_warning(server: Simulation, cli: Cli) -> None:
+    """When `--disable-eviction` is given, it should delete a pod that a PDB protects and say that PDBs are bypassed."""
     server.budget("web", 0)
     server.pod("n0")
     assert ((await cli("drain", "n0", "--timeout=5m")).code, server.evicted) == (1, [])
@@ -116,8 +118,8 @@ async def test_without_evictions(server: Simulation, cli: Cli) -> None:
     assert (outcome.code, server.on("n0"), server.asked, "bypass" in outcome.err) == (0, [], [], True)
 
 
-async def test_strict(server: Simulation, cli: Cli) -> None:
-    """When a node is drained but for a volume or a pod that came back, `--strict` should fail it, and name what is left."""
+async def test_strict_fails_on_attached_volumes_and_recreated_pods(server: Simulation, cli: Cli) -> None:
+    """When a volume stays attached or a pod is recreated on the node, it should fail with `--strict` and name them."""
     server.pod("n0", "db", detaches_after=900)
     server.pod("n1", comes_back=True, tolerations=TOLERATES)
     outcome = await cli("drain", "n0", "n1", "n2", "--strict", "-o", "json")
@@ -130,7 +132,7 @@ async def test_strict(server: Simulation, cli: Cli) -> None:
     ]
 
 
-async def test_a_pod_that_never_ends(server: Simulation, cli: Cli) -> None:
+async def test_skip_wait_for_delete_timeout_skips_a_stuck_pod(server: Simulation, cli: Cli) -> None:
     """When a pod has been past its grace period for the given seconds, it should be skipped and named."""
     server.pod("n0", stops_after=None)
     outcome = await cli("drain", "n0", "--skip-wait-for-delete-timeout=60", "--timeout=10m", "-o", "json")
@@ -139,7 +141,7 @@ async def test_a_pod_that_never_ends(server: Simulation, cli: Cli) -> None:
     assert GRACE + 59 <= server.elapsed <= GRACE + 62
 
 
-async def test_a_request_without_an_answer(server: Simulation, cli: Cli) -> None:
+async def test_hung_request_is_retried_after_the_request_timeout(server: Simulation, cli: Cli) -> None:
     """When a request hangs, it should be sent again after `--request-timeout`."""
     server.faults.add(match("get", NODES), faults.NoAnswer(), times=3)
     assert ((await cli("drain", "n0", "n1", "--request-timeout=2")).code, server.elapsed < 10) == (0, True)
@@ -153,8 +155,10 @@ async def test_a_request_without_an_answer(server: Simulation, cli: Cli) -> None
         (["--critical-last=false"], [0, 0, 0]),
     ],
 )
-async def test_order(server: Simulation, cli: Cli, flags: list[str], rounds: list[int]) -> None:
-    """When the nodes at a time are limited, or critical pods are not to wait, the evictions should follow."""
+async def test_parallel_and_critical_last_control_the_eviction_order(
+    server: Simulation, cli: Cli, flags: list[str], rounds: list[int]
+) -> None:
+    """When `--parallel=1` or `--critical-last=false` is given, it should drain nodes in turn or evict all pods at once."""
     server.pod("n0", "web", stops_after=10)
     server.pod("n0", "dns", stops_after=10, priorityClassName="system-cluster-critical")
     server.pod("n1", "db", stops_after=10)
@@ -163,8 +167,10 @@ async def test_order(server: Simulation, cli: Cli, flags: list[str], rounds: lis
 
 
 @pytest.mark.parametrize(("flags", "together"), [([], False), (["--keep-one-ready=false"], True)])
-async def test_two_replicas(server: Simulation, cli: Cli, flags: list[str], together: bool) -> None:
-    """When an app without a budget has a replica on each of two nodes, both should go at once only on request."""
+async def test_replicas_are_evicted_together_only_without_keep_one_ready(
+    server: Simulation, cli: Cli, flags: list[str], together: bool
+) -> None:
+    """When two replicas have no PDB, it should evict both at once only with `--keep-one-ready=false`."""
     for node in ("n0", "n1"):
         server.pod(node, stops_after=10)
     assert (await cli("drain", "n0", "n1", *flags)).code == 0
@@ -176,8 +182,8 @@ async def test_two_replicas(server: Simulation, cli: Cli, flags: list[str], toge
     ("flags", "code"),
     [("--dry-run=server", 1), ("--dry-run=server --timeout=1m", 1), ("--dry-run=client", 0), ("--dry-run", 0)],
 )
-async def test_a_dry_run_as_a_gate(server: Simulation, cli: Cli, flags: str, code: int) -> None:
-    """When a budget can never open, a dry run should name it, and exit as that of kubectl does."""
+async def test_blocking_pdb_fails_only_a_server_dry_run(server: Simulation, cli: Cli, flags: str, code: int) -> None:
+    """When a PDB can never allow a disruption, it should name the PDB and, like kubectl, fail only a server dry run."""
     server.budget("web", 0)
     server.pod("n0")
     outcome = await cli("drain", "n0", *flags.split(), "-o", "json")
@@ -185,7 +191,9 @@ async def test_a_dry_run_as_a_gate(server: Simulation, cli: Cli, flags: str, cod
     assert (outcome.code, document["nodes"][0]["failed"], "budget web" in outcome.err) == (code, bool(code), True)
 
 
-async def test_interrupted_early(server: Simulation, cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_early_interrupt_reports_evictions_in_progress(
+    server: Simulation, cli: Cli, capsys: pytest.CaptureFixture[str]
+) -> None:
     """When it is interrupted while the first evictions are under way, it should not say that nothing has begun."""
     server.pod("n0", stops_after=None)
     server.pod("n0", "db")
@@ -198,15 +206,15 @@ async def test_interrupted_early(server: Simulation, cli: Cli, capsys: pytest.Ca
     assert (len(server.evicted), "not begun" in said, "(terminating)" in said) == (1, False, True), said
 
 
-async def test_terminated_before_it_begins(server: Simulation, cli: Cli) -> None:
-    """When SIGTERM comes while it still looks for the nodes, it should end with its code, and have changed nothing."""
+async def test_sigterm_before_the_drain_changes_nothing(server: Simulation, cli: Cli) -> None:
+    """When SIGTERM arrives while it is listing the nodes, it should exit with 143 and change nothing."""
     server.faults.add(match("list", NODES), faults.NoAnswer())
     server.later(1, signal.raise_signal, signal.SIGTERM)
     version = server.resource_version
     assert ((await asyncio.create_task(cli("drain", "-l", "pool"))).code, server.resource_version) == (143, version)
 
 
-def test_live_lines_of_many_nodes() -> None:
+def test_progress_of_many_nodes_fits_the_terminal() -> None:
     """When 30 nodes with long names share 80 columns, it should show the total and every reason in full, failures first."""
     closed = "disruption budget web allows no disruption even with all its pods ready: add a replica or lower its minAvailable"
     names = [f"ip-10-0-{number}-142.eu-central-1.compute.internal" for number in range(30)]
@@ -235,7 +243,7 @@ def test_live_lines_of_many_nodes() -> None:
         ("--ignore-daemonsets", {"owner": "DaemonSet"}),
     ],
 )
-async def test_a_missing_flag(server: Simulation, cli: Cli, flag: str, pod: Any) -> None:
+async def test_missing_flag_is_named_and_nothing_is_evicted(server: Simulation, cli: Cli, flag: str, pod: Any) -> None:
     """When a pod needs a flag that is off, it should evict nothing, name the flag, and say what stays cordoned."""
     server.pod("n0", **pod)
     outcome = await cli("drain", "n0", f"{flag}=false", "--context", "fake")
@@ -253,7 +261,9 @@ async def test_a_missing_flag(server: Simulation, cli: Cli, flag: str, pod: Any)
         (["n0", "n1", "n9"], []),
     ],
 )
-async def test_the_cordon_of_someone_else(server: Simulation, cli: Cli, words: list[str], advice: list[str]) -> None:
+async def test_previously_cordoned_node_gets_no_uncordon_advice(
+    server: Simulation, cli: Cli, words: list[str], advice: list[str]
+) -> None:
     """When an administrator has cordoned a node and the drain fails, it should not advise to uncordon that node."""
     for node in ("n0", "n1"):
         server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}, "spec": {"unschedulable": node == "n1"}})
@@ -269,16 +279,18 @@ async def test_the_cordon_of_someone_else(server: Simulation, cli: Cli, words: l
         ("get", "no node is cordoned by this drain"),
     ],
 )
-async def test_a_server_that_falls_silent(server: Simulation, cli: Cli, verb: str, last: str) -> None:
-    """When the node cannot be read at the end, it should be named only if a cordon request was sent."""
+async def test_unreadable_node_gets_uncordon_advice_only_after_a_cordon(
+    server: Simulation, cli: Cli, verb: str, last: str
+) -> None:
+    """When the server stops responding, it should suggest `kubectl uncordon` only if it has sent a cordon request."""
     server.faults.add(match(verb, NODES), faults.NoAnswer(), times=None)
     server.later(1, lambda: server.faults.add(match(), faults.NoAnswer(), times=None))
     assert (await cli("drain", "n0", "--timeout=5s")).err.splitlines()[-1] == last
 
 
 @pytest.mark.parametrize("words", [["n9"], ["--force", "false"], ["--delete-emptydir-data", "0"]])
-async def test_a_node_that_does_not_exist(server: Simulation, cli: Cli, words: list[str]) -> None:
-    """When one name is no node's, such as a word that was meant for a flag, it should change nothing, as kubectl does."""
+async def test_unknown_node_fails_before_any_change(server: Simulation, cli: Cli, words: list[str]) -> None:
+    """When a named node does not exist, such as a word meant as a flag's value, it should change nothing, like kubectl."""
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     version = server.resource_version
     outcome = await cli("drain", "n0", *words)
@@ -291,16 +303,16 @@ async def test_a_node_that_does_not_exist(server: Simulation, cli: Cli, words: l
     ]
 
 
-async def test_nodes_that_cannot_be_read(server: Simulation, cli: Cli) -> None:
-    """When the server does not say whether the nodes exist, the timeout should hold for the whole command."""
+async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> None:
+    """When the initial GETs of the nodes hang, it should still exit after `--timeout`."""
     server.faults.add(match("get", NODES), faults.NoAnswer(), times=2)
     outcome = await cli("drain", "n0", "n1", "--timeout=5s")
     assert (outcome.code, server.elapsed, server.cordoned("n0")) == (1, 5, False)
     assert "error: n0: time is up" in outcome.err
 
 
-async def test_the_new_flags(server: Simulation, cli: Cli) -> None:
-    """When pods are to go last and volumes have a limit, it should do so, and warn of the volume."""
+async def test_last_and_volume_flags_are_honoured(server: Simulation, cli: Cli) -> None:
+    """When `--last` and `--volume-timeout` are given, it should evict matching pods last and warn of attached volumes."""
     storage, web = server.pod("n0", "storage", detaches_after=900), server.pod("n0")
     outcome = await cli("drain", "n0", "--last", "app=storage", "--volume-timeout=9s")
     assert (outcome.code, server.asked, server.elapsed) == (0, [(0, web), (0.5, storage)], 10)
@@ -309,8 +321,8 @@ async def test_the_new_flags(server: Simulation, cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("flag", ["--dry-run", "--dry-run=client", "--dry-run=server"])
-async def test_a_dry_run(server: Simulation, cli: Cli, flag: str) -> None:
-    """When it is a dry run, it should change nothing, and fail only if the drain would need a person."""
+async def test_dry_run_changes_nothing(server: Simulation, cli: Cli, flag: str) -> None:
+    """When `--dry-run` is given, it should change nothing, and fail if a pod would need `--force`."""
     server.pod("n0")
     server.pod("n1", owner="")
     version = server.resource_version
@@ -319,8 +331,8 @@ async def test_a_dry_run(server: Simulation, cli: Cli, flag: str) -> None:
     assert server.resource_version == version
 
 
-async def test_a_selector_and_json(server: Simulation, cli: Cli) -> None:
-    """When nodes are selected by label and time is up for one, stdout should be one document about those nodes."""
+async def test_json_output_covers_the_selected_nodes(server: Simulation, cli: Cli) -> None:
+    """When nodes are selected by label and one times out, it should print one JSON document about those nodes."""
     for node in ("n0", "n2"):
         server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}})
     server.pod("n2", stops_after=None)
@@ -333,7 +345,7 @@ async def test_a_selector_and_json(server: Simulation, cli: Cli) -> None:
     ]
 
 
-async def test_a_selector_that_matches_nothing(server: Simulation, cli: Cli) -> None:
+async def test_selector_that_matches_no_node_exits_with_0(server: Simulation, cli: Cli) -> None:
     """When no node has the labels, it should say so and change nothing, with the exit code of kubectl."""
     version = server.resource_version
     outcome = await cli("drain", "-l", "pool=none")
@@ -365,14 +377,18 @@ async def test_a_selector_that_matches_nothing(server: Simulation, cli: Cli) -> 
         (["-l", ","], "argument -l"),
     ],
 )
-async def test_refused(server: Simulation, cli: Cli, arguments: list[str], named: str) -> None:
+async def test_invalid_arguments_are_rejected_before_any_request(
+    server: Simulation, cli: Cli, arguments: list[str], named: str
+) -> None:
     """When a flag is not honoured or an argument is wrong, it should be named, without a secret, before any request."""
     error = (await cli("drain", *arguments)).error
     assert (named in error, "s3cret" in error, server.requests) == (True, False, []), error
 
 
-async def test_texts_from_the_cluster(server: Simulation, cli: Cli) -> None:
-    """When a webhook's text has control characters, none should reach the terminal; a missing right should be shown."""
+async def test_webhook_text_is_escaped_and_missing_permission_is_named(server: Simulation, cli: Cli) -> None:
+    """When a webhook's message has control characters and PDBs are forbidden, it should print no control character and
+    name the missing RBAC permission.
+    """
     server.pod("n0")
     server.evictions.deny("\x1b[2Jwait")
     server.forbid(BUDGETS)
@@ -385,7 +401,7 @@ async def test_texts_from_the_cluster(server: Simulation, cli: Cli) -> None:
     ("called", "name"), [("/bin/kube-informer", "kube-informer"), ("informer/__main__.py", "python -m informer")]
 )
 @pytest.mark.parametrize("command", [[], ["scan"], ["drain"]])
-async def test_help(
+async def test_help_uses_the_invoked_program_name(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], called: str, name: str, command: list[str]
 ) -> None:
     """When help is shown, it should use the name by which the program was called, and say which command changes a cluster."""
@@ -401,7 +417,7 @@ async def test_help(
 @pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-async def test_interrupted_at_a_terminal(
+async def test_interrupt_restores_the_terminal_and_lists_cordoned_nodes(
     server: Simulation, number: int, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When a drain is interrupted, the terminal should be as before, and it should say what stays cordoned."""

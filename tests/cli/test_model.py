@@ -49,8 +49,8 @@ def _program(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     sys.modules.pop("my_pools", None)
 
 
-async def test_what_would_be_withheld(server: FakeApiServer, cli: Cli) -> None:
-    """When a model is given, the command and the function should name what an informer would withhold."""
+async def test_scan_reports_objects_that_the_model_rejects(server: FakeApiServer, cli: Cli) -> None:
+    """When a model is given to the command or to `scan()`, it should report what an informer would quarantine."""
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:NodePool")
     by_check = await cli("scan", "nodepools", "-A", "--check", "duration:spec.nodeDrainTimeout")
     assert (found.code, found.out, found.err) == (1, by_check.out, by_check.err)
@@ -62,8 +62,8 @@ async def test_what_would_be_withheld(server: FakeApiServer, cli: Cli) -> None:
     assert (report.checked, [entry.name for entry in report.bad]) == (2, ["bad"])
 
 
-async def test_a_missed_key(cli: Cli) -> None:
-    """When a model misses a key by its spelling, the scan should say so, though nothing is bad."""
+async def test_misspelled_model_field_gets_a_note(cli: Cli) -> None:
+    """When a model reads a snake_case key and objects have it in camelCase, it should print a note and exit with 0."""
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:Snake")
     assert found.code == 0
     assert found.out.endswith("none is invalid (validated with the model my_pools:Snake)\n")
@@ -84,6 +84,6 @@ async def test_a_missed_key(cli: Cli) -> None:
         ("my_pools:Broken", "Broken.spec cannot be read from JSON"),
     ],
 )
-async def test_mistakes(cli: Cli, text: str, error: str) -> None:
-    """When the model cannot be had or cannot work, one line should say why."""
+async def test_unusable_model_is_a_one_line_error(cli: Cli, text: str, error: str) -> None:
+    """When the model cannot be imported or is not supported, it should print a one-line error with the reason."""
     assert error in (await cli("scan", "nodepools", "-A", "--model", text)).error

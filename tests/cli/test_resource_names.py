@@ -36,21 +36,21 @@ def document(server: FakeApiServer, *resources: dict[str, object]) -> None:
         "NodePool.v1beta1.hypershift.openshift.io",
     ],
 )
-async def test_names(server: FakeApiServer, name: str) -> None:
+async def test_plural_singular_kind_and_qualified_names_resolve(server: FakeApiServer, name: str) -> None:
     """When a resource is called by any of its names, it should be found, with its kind and scope."""
     async with server.api_client() as api:
         found = await resolve(api, name)
     assert (found, found.kind, found.namespaced) == (NODEPOOLS, "NodePool", True)
 
 
-async def test_cluster_scoped(server: FakeApiServer) -> None:
-    """When a resource is cluster-scoped, the server's word should count."""
+async def test_scope_comes_from_discovery(server: FakeApiServer) -> None:
+    """When discovery says that a resource is cluster-scoped, it should resolve it as not namespaced."""
     async with server.api_client() as api:
         assert not (await resolve(api, "node")).namespaced
         assert await resolve(api, "pods.v1") == PODS
 
 
-async def test_short_names(server: FakeApiServer) -> None:
+async def test_short_name_resolves_unless_it_is_another_full_name(server: FakeApiServer) -> None:
     """When a kind has a short name, it should be found by it, but not where that is the full name of another."""
     entry = {"kind": "NodePool", "namespaced": True, "verbs": ["list"], "shortNames": ["np", "pods"]}
     document(server, {"name": "nodepools", **entry})
@@ -60,13 +60,13 @@ async def test_short_names(server: FakeApiServer) -> None:
 
 
 async def test_full_name_costs_one_request(server: FakeApiServer) -> None:
-    """When version and group are named, only their document should be asked for."""
+    """When the name includes version and group, it should request only that discovery document."""
     async with server.api_client() as api:
         await resolve(api, str(NODEPOOLS))
     assert [request.path for request in server.requests] == ["/apis/hypershift.openshift.io/v1beta1"]
 
 
-async def test_ambiguous(server: FakeApiServer) -> None:
+async def test_ambiguous_name_lists_the_candidates(server: FakeApiServer) -> None:
     """When two groups have the name, both should be named, and the choice left to the user."""
     server.add_resource(KARPENTER)
     async with server.api_client() as api:
@@ -87,7 +87,7 @@ async def test_the_core_group_comes_first(server: FakeApiServer) -> None:
         assert await resolve(api, "podmetrics") == METRICS
 
 
-async def test_other_versions(server: FakeApiServer) -> None:
+async def test_kind_is_found_in_a_non_preferred_version(server: FakeApiServer) -> None:
     """When only a version that is not preferred has the kind, it should be found there, with and without its group."""
     server.add_resource(OLD)
     server.add_resource(NEW)
@@ -97,8 +97,8 @@ async def test_other_versions(server: FakeApiServer) -> None:
         assert await resolve(api, "jobs.batch") == NEW
 
 
-async def test_a_group_that_does_not_answer(server: FakeApiServer) -> None:
-    """When one group's server is down, the others should be usable, and its silence be said when nothing is found."""
+async def test_unavailable_api_group_does_not_block_the_others(server: FakeApiServer) -> None:
+    """When discovery of one API group fails, it should use the others, and name the failed group if nothing matches."""
     server.add_resource(METRICS)
     down = match(when=lambda request: request.path == "/apis/metrics.k8s.io/v1beta1")
     server.faults.add(down, faults.status_answer(503, "ServiceUnavailable", "down"), times=None)
@@ -108,8 +108,8 @@ async def test_a_group_that_does_not_answer(server: FakeApiServer) -> None:
             await resolve(api, "podmetrics")
 
 
-async def test_a_server_of_custom_resources(server: FakeApiServer) -> None:
-    """When a server has no list of groups, its CRDs should be one."""
+async def test_groups_come_from_crds_without_root_discovery(server: FakeApiServer) -> None:
+    """When `/api` and `/apis` return 404, it should find the API groups by listing CRDs."""
     server.create(CRDS, {"metadata": {"name": "nodepools.hypershift.openshift.io"}, "spec": {"group": NODEPOOLS.group}})
     nothing = match(when=lambda request: request.path in {"/api", "/apis"})
     server.faults.add(nothing, faults.Answer(404, "404 page not found", content_type="text/plain"), times=None)
@@ -136,16 +136,16 @@ async def test_a_server_of_custom_resources(server: FakeApiServer) -> None:
         ("", "is not a valid resource name"),
     ],
 )
-async def test_unknown(server: FakeApiServer, name: str, message: str) -> None:
-    """When there is nothing of that name, the error should help."""
+async def test_unknown_name_gets_a_suggestion(server: FakeApiServer, name: str, message: str) -> None:
+    """When a name is unknown or malformed, it should say so, and suggest a similar resource if there is one."""
     async with server.api_client() as api:
         with pytest.raises(CommandError) as error:
             await resolve(api, name)
     assert message in str(error.value)
 
 
-async def test_what_cannot_be_listed(server: FakeApiServer) -> None:
-    """When a kind has no list, it should be refused before it is tried."""
+async def test_resource_without_the_list_verb_is_rejected(server: FakeApiServer) -> None:
+    """When discovery shows no `list` verb for a resource, it should raise an error that says so."""
     document(server, {"name": "reviews", "kind": "Review", "verbs": ["create"]})
     async with server.api_client() as api:
         with pytest.raises(CommandError, match="the server does not support the verb 'list' for it"):
@@ -162,8 +162,8 @@ async def test_what_cannot_be_listed(server: FakeApiServer) -> None:
     ],
     ids=str,
 )
-async def test_nonsense(server: FakeApiServer, body: object) -> None:
-    """When discovery documents are nonsense, nothing should be found; it is no crash."""
+async def test_malformed_discovery_documents_match_nothing(server: FakeApiServer, body: object) -> None:
+    """When discovery documents are malformed, it should report an unknown kind instead of crashing."""
     server.faults.add(
         match(when=lambda request: request.path in {"/api", "/apis"}), faults.Answer(200, body), times=None
     )
@@ -173,8 +173,8 @@ async def test_nonsense(server: FakeApiServer, body: object) -> None:
 
 
 @pytest.mark.parametrize("code", [401, 403, 500])
-async def test_refused(server: FakeApiServer, code: int) -> None:
-    """When the server does not tell, its answer should be the error, not "unknown resource"."""
+async def test_discovery_errors_propagate(server: FakeApiServer, code: int) -> None:
+    """When discovery gets a 401, 403 or 500, it should raise that ApiError instead of reporting an unknown resource."""
     server.faults.add(match(), faults.status_answer(code, "Reason", "no"), times=None)
     async with server.api_client() as api:
         for name in ("nodepools", "nodepools.hypershift.openshift.io", str(NODEPOOLS)):
@@ -183,8 +183,8 @@ async def test_refused(server: FakeApiServer, code: int) -> None:
             assert error.value.status == code
 
 
-async def test_the_preferred_version(server: FakeApiServer) -> None:
-    """When a group has several versions, its preferred one should be taken, wherever it stands in the list."""
+async def test_preferred_version_is_chosen(server: FakeApiServer) -> None:
+    """When a group has several versions, it should use the preferred version, even if that is not listed first."""
     later = Resource("batch", "v2", "jobs", kind="Job")
     server.add_resource(NEW)
     server.add_resource(later)

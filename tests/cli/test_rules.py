@@ -1,4 +1,4 @@
-"""Which rule is made of which check. What the rules do is seen on a real server, in `tests/real/test_rules_real.py`."""
+"""Translating checks to CEL rules. `tests/real/test_rules_real.py` tests the rules on a real server."""
 
 from __future__ import annotations
 
@@ -68,8 +68,10 @@ PLACE = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties"
     ],
     ids=str,
 )
-def test_rules_of_a_crd(spec: dict[str, Any], check: str, place: str | None, rule: str | None) -> None:
-    """When a check is made a rule of the CRD, it should stand at the field, as deep in the schema as rules can stand."""
+def test_cel_rule_is_added_at_the_deepest_schema_node(
+    spec: dict[str, Any], check: str, place: str | None, rule: str | None
+) -> None:
+    """When a check becomes a CRD validation rule, it should add the rule at the deepest schema node on the field path."""
     if place is None:
         with pytest.raises(CommandError, match="CEL cannot name"):
             make(spec, check)
@@ -82,16 +84,16 @@ def test_rules_of_a_crd(spec: dict[str, Any], check: str, place: str | None, rul
         assert last["value"][0]["rule"] == rule
 
 
-def test_length_inside_lists() -> None:
-    """When a rule stands inside a list, its texts should get a length, for its cost; one that has a length keeps it."""
+def test_strings_in_lists_get_a_max_length() -> None:
+    """When a rule applies to strings in a list, it should add `maxLength` to bound the CEL cost, unless one is set."""
     made = make({"a": {"type": "array", "maxItems": 3, "items": TEXT}}, "duration:spec.a[*]")
     assert {"op": "add", "path": f"{PLACE}/a/items/maxLength", "value": 64} in made.patch
     made = make({"a": {"type": "array", "maxItems": 3, "items": TEXT | {"maxLength": 9}}}, "duration:spec.a[*]")
     assert not any("maxLength" in one["path"] for one in made.patch)
 
 
-def test_rules_that_are_there() -> None:
-    """When the field has rules already, the new one should be added to them; when it is one of them, there is nothing to do."""
+def test_rule_is_appended_unless_it_is_redundant() -> None:
+    """When a field already has validation rules, it should append the new rule unless that rule is redundant."""
     other = {"rule": "self != ''"}
     made = make({"a": TEXT | {"x-kubernetes-validations": [other]}}, "quantity:spec.a")
     assert made.patch[-1]["path"] == f"{PLACE}/a/x-kubernetes-validations/-"
@@ -102,8 +104,10 @@ def test_rules_that_are_there() -> None:
     ]
 
 
-def test_policy() -> None:
-    """When a policy is made, it should pass what is absent, null or unchanged, and know about lists, maps and status."""
+def test_policy_admits_absent_null_and_unchanged_values() -> None:
+    """When it generates a ValidatingAdmissionPolicy, it should admit absent, null and unchanged values, and cover list
+    items and the status subresource.
+    """
     made = make(
         {"a": {"type": "array", "items": {"type": "object", "properties": {"b": TEXT | {"nullable": True}}}}},
         "quantity:spec.a[*].b",
@@ -136,9 +140,9 @@ def test_policy() -> None:
     ],
     ids=["dash", "underscores", "keyword", "map"],
 )
-def test_a_policy_knows_no_escapes(spec: dict[str, Any], check: str, present: str, value: str) -> None:
-    """When a name is no plain one, a policy should name it by its key: escaped, the rule would never hold anything back, and an
-    object that is bad already could not be edited elsewhere, not even to take a finalizer off.
+def test_policy_does_not_escape_field_names(spec: dict[str, Any], check: str, present: str, value: str) -> None:
+    """When a field name needs escaping in a CRD rule, it should stay unescaped in a ValidatingAdmissionPolicy, where
+    the escaped name would never match.
     """
     (rule,) = (one["expression"] for one in make(spec, f"quantity:{check}").policy["spec"]["validations"])
     unchanged, _, judged = rule.partition(") || ")
@@ -158,14 +162,14 @@ def test_a_policy_knows_no_escapes(spec: dict[str, Any], check: str, present: st
         ({"a": TEXT}, "duration:spec.a[*]", "does not say whether"),
     ],
 )
-def test_no_rule(spec: dict[str, Any], check: str, message: str) -> None:
-    """When no rule can be made, the reason should be said."""
+def test_check_that_does_not_fit_the_schema_is_rejected(spec: dict[str, Any], check: str, message: str) -> None:
+    """When the schema lacks the checked field or gives it an incompatible type, it should raise with that reason."""
     with pytest.raises(CommandError, match=message):
         make(spec, check)
 
 
-def test_other_version() -> None:
-    """When the CRD does not have the version, that should be said."""
+def test_version_missing_from_the_crd_is_rejected() -> None:
+    """When the CRD lacks the requested version, it should raise an error that names the version."""
     with pytest.raises(CommandError, match="no schema of version v2"):
         rules.make([parse_check("duration:spec.a")], Resource("example.test", "v2", "widgets"), crd({}))
 
@@ -181,13 +185,13 @@ def test_other_version() -> None:
         ("namespace", "__namespace__"),
     ],
 )
-def test_names(name: str, escaped: str) -> None:
+def test_field_names_are_escaped_for_cel(name: str, escaped: str) -> None:
     """When a field's name is no identifier of CEL, it should be escaped as Kubernetes does it."""
     assert cel.escape(name) == escaped
 
 
 @pytest.mark.parametrize(("check", "version"), [("quantity:spec.a", "1.29"), ("quantity:spec.many[*]", "1.25")])
-def test_needed_version(check: str, version: str) -> None:
+def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -> None:
     """When a rule in the CRD needs a newer server, it should name that version; a rule of the policy alone does not count."""
     asked = [parse_check("duration:spec.a"), parse_check(check)]
     text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
@@ -203,6 +207,6 @@ def test_every_check_has_a_rule_with_a_known_minimum_version(kind: str) -> None:
 
 
 def test_notes_stay_comments() -> None:
-    """When a note names a field with a line break, it should not become a document."""
+    """When a note names a field that contains a line break, it should not add a YAML document to the output."""
     asked = [parse_check("duration:spec.a"), parse_check('duration:spec["x\\nkind: Pod"]')]
     assert len(kube_yaml.load_all(rules.text(asked, RESOURCE, crd({"a": TEXT})))) == 2

@@ -24,8 +24,8 @@ CRD = nodepools_crd(
 pytestmark = pytest.mark.usefixtures("kubeconfig")
 
 
-async def test_clean(server: FakeApiServer, cli: Cli) -> None:
-    """When nothing is bad, it should say how much it has looked at, and return 0."""
+async def test_valid_objects_exit_with_0(server: FakeApiServer, cli: Cli) -> None:
+    """When all objects are valid, it should print how many it scanned and exit with 0."""
     server.create(NODEPOOLS, pool("a"))
     server.create(NODEPOOLS, pool("b", namespace="elsewhere"))
     found = await cli("scan", "nodepools", "-A", *CHECK)
@@ -36,8 +36,8 @@ async def test_clean(server: FakeApiServer, cli: Cli) -> None:
     assert found.err == f"looking at the whole cluster of {server.url} (context fake)\n"
 
 
-async def test_bad(server: FakeApiServer, cli: Cli) -> None:
-    """When objects are bad, each should be listed with field, value, reason and command, and the code should be 1."""
+async def test_invalid_objects_are_listed_with_fix_commands(server: FakeApiServer, cli: Cli) -> None:
+    """When objects are invalid, it should list each with its field, value, reason and fix command, and exit with 1."""
     server.create(NODEPOOLS, pool("good"))
     server.create(NODEPOOLS, pool("bad", "1"))
     server.create(NODEPOOLS, pool("dying", "", finalizers=["a/b"]))
@@ -57,8 +57,8 @@ async def test_bad(server: FakeApiServer, cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("output", ["json", "yaml"])
-async def test_for_programs(server: FakeApiServer, cli: Cli, output: str) -> None:
-    """When a program asks, it should get the whole report as JSON or YAML and nothing else on stdout."""
+async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServer, cli: Cli, output: str) -> None:
+    """When `-o json` or `-o yaml` is given, it should print the whole report in that format and nothing else."""
     server.create(NODEPOOLS, pool("good"))
     server.create(NODEPOOLS, pool("bad", "1", finalizers=["a/b", "c/d"]))
     found = await cli("scan", "nodepools", "-n", "clusters", *CHECK, "-o", output)
@@ -105,8 +105,10 @@ async def test_for_programs(server: FakeApiServer, cli: Cli, output: str) -> Non
     ],
     ids=["context's namespace", "-n", "-A", "-l", "--field-selector"],
 )
-async def test_scope(server: FakeApiServer, cli: Cli, options: tuple[str, ...], names: list[str]) -> None:
-    """When a scope is given, only what lies in it should be looked at."""
+async def test_namespace_and_selectors_limit_the_scan(
+    server: FakeApiServer, cli: Cli, options: tuple[str, ...], names: list[str]
+) -> None:
+    """When a namespace or selector is given, it should scan only the matching objects."""
     server.create(NODEPOOLS, pool("a", "1"))
     server.create(NODEPOOLS, pool("b", "1", labels={"team": "x"}))
     server.create(NODEPOOLS, pool("in-default", "1", "default"))
@@ -137,12 +139,13 @@ MISSING = "(context fake) has no namespace"
     ids=str,
 )
 @pytest.mark.parametrize("command", ["scan", "watch"])
-async def test_nothing_in_the_namespace(
+async def test_empty_namespace_gets_a_note_if_it_may_be_wrong(
     server: FakeApiServer, cli: Cli, command: str, options: tuple[str, ...], namespaces: str | None, said: str
 ) -> None:
-    """When a namespace is empty, because it is another than was meant, "none of them bad" should not pass for an answer.
+    """When an empty namespace was only the default or is not known to exist, it should note that it may be the wrong
+    one.
 
-    namespaces: the one there is; or the user may not look; or, with None, the server has no such resource.
+    namespaces: the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     """
     kind = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
     if namespaces is not None:
@@ -161,14 +164,14 @@ async def test_nothing_in_the_namespace(
     assert notes == ([f"note: {said}"] if said else [])
 
 
-async def test_cluster_scoped(server: FakeApiServer, cli: Cli) -> None:
+async def test_namespace_is_ignored_for_a_cluster_scoped_resource(server: FakeApiServer, cli: Cli) -> None:
     """When a resource is cluster-scoped, a namespace should be ignored, as kubectl ignores it."""
     found = await cli("scan", "nodes", "-n", "clusters", "--check", "quantity:status.capacity[*]", "-o", "json")
     assert (found.code, json.loads(found.out)["namespace"]) == (0, None)
 
 
-async def test_unreadable_and_unidentifiable(server: FakeApiServer, cli: Cli) -> None:
-    """When bytes are no text, or an item has no key, that should be found without any check."""
+async def test_invalid_utf8_and_nameless_items_are_found_without_checks(server: FakeApiServer, cli: Cli) -> None:
+    """When an object has invalid UTF-8 or no name, it should report that even without a `--check`."""
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"default","uid":"u"},"spec":"\xff"}')
     server.put_raw(PODS, "b", b'{"metadata":null}')
     found = await cli("scan", "pods", "-A")
@@ -179,8 +182,8 @@ async def test_unreadable_and_unidentifiable(server: FakeApiServer, cli: Cli) ->
     assert "the objects were only checked for being valid JSON" in found.err
 
 
-async def test_only_unidentifiable(server: FakeApiServer, cli: Cli) -> None:
-    """When the only trouble is an item without a key, it should not be called clean."""
+async def test_nameless_item_alone_exits_with_1(server: FakeApiServer, cli: Cli) -> None:
+    """When the only problem is an item without a name, it should report that item and exit with 1."""
     server.put_raw(PODS, "b", b'{"metadata":null}')
     found = await cli("scan", "pods", "-A")
     assert found.code == 1
@@ -198,8 +201,8 @@ async def test_secret_values_stay_secret(server: FakeApiServer, cli: Cli) -> Non
         assert "hunter2" not in found.out + found.err
 
 
-async def test_a_misspelt_field(server: FakeApiServer, cli: Cli) -> None:
-    """When no object has the field of a check, that should be said: a misspelt one would make everything look clean."""
+async def test_field_that_no_object_has_gets_a_spelling_note(server: FakeApiServer, cli: Cli) -> None:
+    """When no object has the field of a check, it should print a note that the field may be misspelled."""
     server.create(NODEPOOLS, pool("a", "1"))
     found = await cli("scan", "nodepools", "-A", "--check", "duration:spec.nodeDrainTimout", *CHECK)
     assert found.code == 1
@@ -208,8 +211,8 @@ async def test_a_misspelt_field(server: FakeApiServer, cli: Cli) -> None:
     ]
 
 
-async def test_many_pages(server: FakeApiServer, cli: Cli) -> None:
-    """When the list comes in pages, all of them should be read, and a page that has expired should begin it anew."""
+async def test_expired_continue_token_restarts_the_scan(server: FakeApiServer, cli: Cli) -> None:
+    """When a continue token expires, it should restart the list and count every object once."""
     for number in range(1200):
         server.create(NODEPOOLS, pool(f"p-{number}", "1" if number % 100 == 7 else "1h"))
     server.faults.add(
@@ -222,8 +225,8 @@ async def test_many_pages(server: FakeApiServer, cli: Cli) -> None:
     assert len(server.lists(NODEPOOLS)) == 2 + 3
 
 
-async def test_schema_of_the_cluster(server: FakeApiServer, cli: Cli) -> None:
-    """When the CRD of the cluster is the judge, what it refuses should be found, and what is not judged should be named."""
+async def test_crd_schema_reports_violations_and_unchecked_rules(server: FakeApiServer, cli: Cli) -> None:
+    """When `--crd-schema` is given, it should report schema violations and name the CEL rules that it did not evaluate."""
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 5, "replicas": "3"}})
     found = await cli("scan", "nodepools", "--crd-schema", "-o", "json")
@@ -233,8 +236,8 @@ async def test_schema_of_the_cluster(server: FakeApiServer, cli: Cli) -> None:
     assert found.err.startswith("note: 1 part of the schema could not be checked: v1beta1: spec.replicas: 1 CEL rule")
 
 
-async def test_one_value_for_each_command(server: FakeApiServer, cli: Cli) -> None:
-    """When several objects are to be fixed, it should say how the value of one does not end up in the next."""
+async def test_several_fix_commands_get_a_hint_to_unset_value(server: FakeApiServer, cli: Cli) -> None:
+    """When it prints fix commands for several objects, it should advise running `unset VALUE` between them."""
     hint = "with `unset VALUE` before the next one"
     server.create(NODEPOOLS, pool("a", "1"))
     assert hint not in (await cli("scan", "nodepools", "-A", *CHECK)).out
@@ -254,7 +257,7 @@ async def test_one_value_for_each_command(server: FakeApiServer, cli: Cli) -> No
     ],
     ids=str,
 )
-async def test_by_what(
+async def test_clean_result_names_the_validators(
     server: FakeApiServer,
     cli: Cli,
     tmp_path: Path,
@@ -262,7 +265,7 @@ async def test_by_what(
     arguments: tuple[str, ...],
     by: str,
 ) -> None:
-    """When nothing is bad, it should say by what: another judge may see it otherwise."""
+    """When all objects are valid, it should name the checks or schema that validated them."""
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("a"))
     monkeypatch.chdir(tmp_path)
@@ -273,7 +276,7 @@ async def test_by_what(
 
 @pytest.mark.parametrize("command", ["scan", "watch"])
 async def test_errors_name_the_cluster(server: FakeApiServer, cli: Cli, command: str) -> None:
-    """When a cluster says no, the error should name it: it may be another than was meant."""
+    """When a kind or CRD is missing, or a list is forbidden, it should name the server and context in the error."""
     cluster = f"{server.url} (context fake)"
     assert (await cli(command, "zebra")).error.startswith(f"{cluster} has no kind called zebra; ")
     assert (await cli(command, "zebras.v1.example.test")).error.startswith(f"{cluster} has no zebras in ")
@@ -282,8 +285,8 @@ async def test_errors_name_the_cluster(server: FakeApiServer, cli: Cli, command:
     assert f", says {cluster}; ask for the right to list and watch" in (await cli(command, "nodepools")).err
 
 
-async def test_schema_in_a_file(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When the CRD is a file, such as the next version's, the cluster's own should not be asked for."""
+async def test_crd_file_replaces_the_crd_of_the_cluster(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
+    """When `--crd-file` is given, it should validate against that file and not list the cluster's CRDs."""
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 5}})
     file = tmp_path / "crd.yaml"
     file.write_text(f"kind: Other\n---\n{yaml.safe_dump(CRD)}")
@@ -311,16 +314,18 @@ async def test_schema_in_a_file(server: FakeApiServer, cli: Cli, tmp_path: Path)
     ],
     ids=["missing", "broken", "no CRD", "another CRD", "no versions", "other versions"],
 )
-async def test_no_schema_in_a_file(cli: Cli, tmp_path: Path, content: str | None, message: str) -> None:
-    """When the file is no CRD of the resource, one line should say so."""
+async def test_unusable_crd_file_is_a_one_line_error(
+    cli: Cli, tmp_path: Path, content: str | None, message: str
+) -> None:
+    """When `--crd-file` is unreadable or has no schema for the resource, it should print a one-line error."""
     file = tmp_path / "crd.yaml"
     if content is not None:
         file.write_text(content)
     assert message in (await cli("scan", "nodepools", "--crd-file", str(file))).error
 
 
-async def test_no_schema_in_the_cluster(cli: Cli) -> None:
-    """When a resource has no CRD, one line should say so and name the other way."""
+async def test_crd_schema_without_a_crd_is_an_error(cli: Cli) -> None:
+    """When `--crd-schema` finds no CRD, it should print a one-line error, which suggests `--check` for a built-in kind."""
     assert (
         "has no CRD; name each field to check instead, as in --check quantity:spec.size"
         in (await cli("scan", "pods", "--crd-schema")).error
@@ -343,8 +348,10 @@ async def test_no_schema_in_the_cluster(cli: Cli) -> None:
     ],
     ids=["403", "401", "503", "500", "login page", "bytes", "a Status with 200", "silence", "cut off"],
 )
-async def test_refused(server: FakeApiServer, cli: Cli, fault: faults.Fault, message: str) -> None:
-    """When the server refuses the list, or answers nonsense, or nothing, one line should say so, with the next step."""
+async def test_failed_list_is_a_one_line_error(
+    server: FakeApiServer, cli: Cli, fault: faults.Fault, message: str
+) -> None:
+    """When the list is rejected, malformed, truncated or never returns, it should explain that in one printable line."""
     server.create(NODEPOOLS, pool("a"))
     server.faults.add(match("list", NODEPOOLS), fault, times=None)
     error = (await cli("scan", "nodepools", "-A", *CHECK)).error
@@ -378,13 +385,13 @@ async def test_refused(server: FakeApiServer, cli: Cli, fault: faults.Fault, mes
     ],
     ids=str,
 )
-async def test_usage(cli: Cli, arguments: tuple[str, ...], message: str) -> None:
+async def test_usage_error_exits_with_2_and_one_line(cli: Cli, arguments: tuple[str, ...], message: str) -> None:
     """When the arguments are wrong, one line should say what is wrong, and the code should be 2."""
     assert message in (await cli(*arguments)).error
 
 
-async def test_print_rules(server: FakeApiServer, cli: Cli) -> None:
-    """When rules are printed, they should be YAML that can be applied: for the CRD, and as a policy; nothing is scanned."""
+async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServer, cli: Cli) -> None:
+    """When `--print-rules` is given, it should print a CRD patch and a ValidatingAdmissionPolicy, and scan nothing."""
     server.create(CRDS, CRD)
     found = await cli("scan", "nodepools", *CHECK, "--print-rules")
     assert (found.code, found.err, server.lists(NODEPOOLS)) == (0, "", [])
@@ -408,8 +415,8 @@ async def test_print_rules(server: FakeApiServer, cli: Cli) -> None:
     assert binding["spec"] == {"policyName": policy["metadata"]["name"], "validationActions": ["Deny"]}
 
 
-async def test_no_rules(server: FakeApiServer, cli: Cli) -> None:
-    """When no check can be a rule, one line should say why."""
+async def test_print_rules_explains_why_no_rule_is_possible(server: FakeApiServer, cli: Cli) -> None:
+    """When no check can be translated to a validation rule, it should print a one-line error with the reason."""
     server.create(CRDS, CRD)
     arguments = ("scan", "nodepools", "--print-rules", "--check")
     assert "the schema has no field x: the server drops it" in (await cli(*arguments, "duration:spec.x")).error
@@ -429,7 +436,9 @@ OTHER_CRD = {**CRD, "spec": {**CRD["spec"], "group": "other.test", "versions": [
     ],
     ids=["several", "twice", "a List", "a typed list"],
 )
-async def test_a_bundle(server: FakeApiServer, cli: Cli, tmp_path: Path, documents: list[object]) -> None:
+async def test_matching_crd_is_selected_from_a_bundle(
+    server: FakeApiServer, cli: Cli, tmp_path: Path, documents: list[object]
+) -> None:
     """When a file holds more than the CRD, it should take the one that kubectl would install for the resource."""
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 1}})
     file = tmp_path / "bundle.yaml"
@@ -439,8 +448,8 @@ async def test_a_bundle(server: FakeApiServer, cli: Cli, tmp_path: Path, documen
 
 @pytest.mark.long
 @pytest.mark.parametrize("given", ["200", "3m20s"])
-async def test_request_timeout(server: FakeApiServer, cli: Cli, given: str) -> None:
-    """When a list takes too long, it should name the option, which takes seconds or kubectl's durations."""
+async def test_request_timeout_allows_a_slow_list(server: FakeApiServer, cli: Cli, given: str) -> None:
+    """When a list times out, it should suggest `--request-timeout`, which accepts seconds or a duration."""
     server.create(NODEPOOLS, {"metadata": {"name": "slow"}})
     server.faults.add(match("list", NODEPOOLS), faults.Delay(199), times=None)
     assert "raise --request-timeout" in (await cli("scan", "nodepools")).error
@@ -449,15 +458,15 @@ async def test_request_timeout(server: FakeApiServer, cli: Cli, given: str) -> N
 
 
 @pytest.mark.parametrize("given", ["0", "10ms", "nan", "inf", "soon"])
-def test_impossible_request_timeout(given: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """When no request could have that timeout, it should show one that works."""
+def test_invalid_request_timeout_is_rejected(given: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """When `--request-timeout` is too short or not a finite duration, it should exit with 2 and show valid examples."""
     with pytest.raises(SystemExit, match="2"):
         parse(["scan", "nodepools", "--request-timeout", given])
     assert "such as 300 or 5m" in capsys.readouterr().err
 
 
-async def test_allow(server: FakeApiServer, cli: Cli) -> None:
-    """When words are allowed after a check, that check alone should accept them."""
+async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, cli: Cli) -> None:
+    """When `--allow` follows a `--check`, it should accept those values for that check only."""
     for name, timeout in {"never": "Never", "comma": "a,b", "bad": "never"}.items():
         server.create(NODEPOOLS, pool(name, timeout))
     words = ["--check", "enum:metadata.name", "--allow", "never,comma", "--allow", "bad", *CHECK]
@@ -467,8 +476,8 @@ async def test_allow(server: FakeApiServer, cli: Cli) -> None:
     assert "--allow A,B" in (await cli("scan", "nodepools", "--check", "enum:spec.mode")).error
 
 
-async def test_what_a_schema_leaves_open(server: FakeApiServer, cli: Cli) -> None:
-    """When the schema finds nothing, it should name the fields that the schema cannot judge, and the ways to do so."""
+async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiServer, cli: Cli) -> None:
+    """When `--crd-schema` finds nothing, it should name the fields that the schema cannot validate, and alternatives."""
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("bad", "1"))
     found = await cli("scan", "nodepools", "-A", "--crd-schema")
@@ -478,7 +487,7 @@ async def test_what_a_schema_leaves_open(server: FakeApiServer, cli: Cli) -> Non
 
 
 async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServer, cli: Cli) -> None:
-    """When a size is bad, the line above the commands should suggest no value, and name the variables that they have."""
+    """When quantities are invalid, it should name the shell variables of the fix command without guessing their values."""
     server.create(NODEPOOLS, pool("bad") | {"spec": {"sizes": ["10GB", "1TB"]}})
     found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
     assert "run `VALUE1=...; VALUE2=...` with the correct value on a line of its own." in found.out
@@ -497,7 +506,9 @@ async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -
 
 @pytest.mark.parametrize("field", ["spec.version", "metadata.labels.team"])
 @pytest.mark.parametrize("fault", [faults.Delay(3600), faults.status_answer(403, "Forbidden", "no")])
-async def test_required_without_openapi(server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault) -> None:
+async def test_required_check_works_without_openapi(
+    server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault
+) -> None:
     """When the OpenAPI document is slow or forbidden, it should report a missing field soon, and in the usual words."""
     server.create(NODEPOOLS, pool("a", labels={"tier": "web"}))
     server.faults.add(match(when=lambda request: request.path.startswith("/openapi/")), fault)

@@ -1,4 +1,4 @@
-"""`scan --error`: which objects are bad, which are possible, and what is printed."""
+"""`scan --error`: finding the objects that caused a decode error, as confirmed or possible matches."""
 
 from __future__ import annotations
 
@@ -184,8 +184,10 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
 
 
 @pytest.mark.parametrize("name", CASES)
-async def test_the_bad_one_and_no_other(server: FakeApiServer, cli: Cli, name: str) -> None:
-    """When good objects resemble the bad one, it should name that alone, print a check that does too, and then find none."""
+async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApiServer, cli: Cli, name: str) -> None:
+    """When valid objects resemble the invalid one, it should report only the invalid object, print a `--check` that
+    also finds it, and report nothing after its deletion.
+    """
     line, schema, good, bad, field, check = CASES[name]
     if schema:
         server.create(CRDS, nodepools_crd(**schema))
@@ -211,8 +213,8 @@ async def test_the_bad_one_and_no_other(server: FakeApiServer, cli: Cli, name: s
     assert (after.code, after.json["bad"]) == (0, [])
 
 
-async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer, cli: Cli) -> None:
-    """When each line meets a cluster with the good objects of all cases, spread over kinds by chance, it should accuse none."""
+async def test_no_error_matches_the_valid_objects_of_any_case(server: FakeApiServer, cli: Cli) -> None:
+    """When the cluster holds the valid objects of all cases, it should report none as invalid for any case's error."""
     chance = random.Random(7)
     server.add_resource(SHOPS)
     specs = [spec for _, _, good, *_ in CASES.values() for spec in good if "size" not in spec]
@@ -260,8 +262,10 @@ async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer
         ("missing field `host`", [{"route": {}}, {"route": {"host": "a"}}], "spec.route.host"),
     ],
 )
-async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str) -> None:
-    """When the clues do not decide, it should show the object apart, without a command, and not call the cluster clean."""
+async def test_inconclusive_match_is_reported_as_possible(
+    server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str
+) -> None:
+    """When the error does not prove that a matching object is invalid, it should list it as possible, without a fix."""
     for number, spec in enumerate(specs):
         create(server, f"p{number}", spec)
     found = await cli("scan", "--error", line, "-o", "json")
@@ -272,8 +276,8 @@ async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[
     assert printed.endswith(": none confirmed as invalid, 1 possible\n")
 
 
-async def test_a_trail_that_ends_at_spec(server: FakeApiServer, cli: Cli) -> None:
-    """When spec has a decoder of its own, it should accuse no field of it, and offer no check that all of them must pass."""
+async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServer, cli: Cli) -> None:
+    """When the error's field path ends at `spec`, it should report matches only as possible and suggest no `--check`."""
     for number in range(3):
         create(server, f"good-{number}", {"profile": "demo"})
     create(server, "tagged", {"profile": "demo", "tag": 1.6})
@@ -284,8 +288,8 @@ async def test_a_trail_that_ends_at_spec(server: FakeApiServer, cli: Cli) -> Non
     assert ("--check" in printed, "The error names only spec" in printed) == (False, True)
 
 
-async def test_two_projects_with_one_kind(server: FakeApiServer, cli: Cli) -> None:
-    """When two groups have the kind of the line, it should not accuse a value that the other's schema asks for."""
+async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
+    """When two groups have the error's kind, it should not report a value as invalid if its own CRD requires that type."""
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
     server.create(CRDS, nodepools_crd(size=TEXT))
@@ -297,7 +301,9 @@ async def test_two_projects_with_one_kind(server: FakeApiServer, cli: Cli) -> No
     assert "naming the RESOURCE" in found.json["possible"][0]["note"]
 
 
-async def test_progress(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_progress_is_shown_only_on_a_terminal(
+    server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When several resources are searched at a terminal, it should show which, and clear that line at the end."""
     server.add_resource(SHOPS)
     assert "\r" not in (await cli("scan", "--error", WEEK)).err
@@ -305,7 +311,9 @@ async def test_progress(server: FakeApiServer, cli: Cli, monkeypatch: pytest.Mon
     assert "2 of 2: shops.v1.shop.test\r\x1b[Klooking at" in (await cli("scan", "--error", WEEK)).err
 
 
-async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_error_of_a_log_on_stdin_is_searched(
+    server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When a log has errors about two kinds, it should say what it understood, and search all namespaces for each."""
     server.add_resource(SHOPS)
     server.create(NODEPOOLS, pool("a", "1w", namespace="elsewhere"))
@@ -322,16 +330,18 @@ async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypa
     assert (await cli("scan", "--error", LIST + WEEK, "-n", "clusters")).code == 0
 
 
-async def test_more_errors_than_are_searched_for(server: FakeApiServer, cli: Cli) -> None:
-    """When the error of the bad object is beyond the limit, it should not call the cluster clean."""
+async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer, cli: Cli) -> None:
+    """When a log has more than `MAX_ERRORS` errors and the searched ones match nothing, it should exit with 2."""
     server.create(NODEPOOLS, pool("a", "1w"))
     log = "".join(f'{LIST}time: invalid duration "x{number}"\n' for number in range(MAX_ERRORS)) + LIST + WEEK
     found = await cli("scan", "--error", log, "-o", "json")
     assert (found.code, found.json["moreErrors"]) == (2, True)
 
 
-async def test_more_bad_objects_than_are_kept(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When more objects are bad than it keeps, and more are there than its sample, it should still name all."""
+async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
+    server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When there are more invalid objects than it samples, it should still report all of them."""
     monkeypatch.setattr(survey, "_SAMPLE", 10)
     for number in range(90):
         server.create(NODEPOOLS, pool(f"p{number}", "1h" if number % 3 else "1w"))
@@ -339,7 +349,7 @@ async def test_more_bad_objects_than_are_kept(server: FakeApiServer, cli: Cli, m
     assert (len(found.json["bad"]), found.json["checked"], found.json["kind"]) == (30, 90, "NodePool")
 
 
-async def test_a_resource_that_cannot_be_listed(server: FakeApiServer, cli: Cli) -> None:
+async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
     """When one custom resource is forbidden, it should search the others, name that one, and not exit with 0."""
     server.add_resource(SHOPS)
     server.faults.add(match(verb="list", resource=SHOPS), faults.status_answer(403, "Forbidden", "no"), times=None)
@@ -351,8 +361,8 @@ async def test_a_resource_that_cannot_be_listed(server: FakeApiServer, cli: Cli)
     assert "403" in (await cli("scan", "shops", "--error", WEEK)).error
 
 
-async def test_a_secret(server: FakeApiServer, cli: Cli) -> None:
-    """When the resource is sensitive, no value of an object should be printed, not even as a word to allow."""
+async def test_secret_values_are_not_printed(server: FakeApiServer, cli: Cli) -> None:
+    """When Secrets are searched, it should not print their other values, not even in a suggested `--allow`."""
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
     for name, value in {"a": "1w", "b": "planted", "c": "1h"}.items():
@@ -374,12 +384,12 @@ async def test_a_secret(server: FakeApiServer, cli: Cli) -> None:
         ([], "requires a RESOURCE, or --error"),
     ],
 )
-async def test_what_it_cannot_use(cli: Cli, arguments: list[str], says: str) -> None:
+async def test_unusable_error_argument_exits_with_2_and_a_hint(cli: Cli, arguments: list[str], says: str) -> None:
     """When there is no error that it understands, it should exit with 2 and say what to try."""
     assert says in (await cli("scan", *arguments)).error
 
 
-async def test_a_neighbours_kind(server: FakeApiServer, cli: Cli) -> None:
+async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServer, cli: Cli) -> None:
     """When a refused connection about one kind precedes the error about another, it should search only the second."""
     server.add_resource(SHOPS)
     create(server, "good", {"timeout": "1w"}, SHOPS)
@@ -398,8 +408,12 @@ async def test_a_neighbours_kind(server: FakeApiServer, cli: Cli) -> None:
         {"description": "As time.ParseDuration, and also 1d or 1w."},
     ],
 )
-async def test_likeness_without_a_kind(server: FakeApiServer, cli: Cli, schema: dict[str, str]) -> None:
-    """When the line has no kind and a schema allows the value, it should be possible, and the printed advice should decide."""
+async def test_match_without_a_kind_is_possible_until_confirmed(
+    server: FakeApiServer, cli: Cli, schema: dict[str, str]
+) -> None:
+    """When the error names no kind and the schema allows the value, it should report the match as possible and print a
+    command that confirms it.
+    """
     server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
     for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():
         create(server, name, {"timeout": timeout})
@@ -412,8 +426,10 @@ async def test_likeness_without_a_kind(server: FakeApiServer, cli: Cli, schema: 
 
 
 @pytest.mark.parametrize("line", [LIST + WEEK, f"other.test/v1, Kind=Shop: {WEEK}", f"controllerKind=NodePool {WEEK}"])
-async def test_another_cluster(cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, line: str) -> None:
-    """When the cluster has no such kind, it should exit with 2 and ask for the right cluster, and accuse no likeness."""
+async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, line: str
+) -> None:
+    """When the cluster lacks the error's kind, it should exit with 2, suspect the wrong cluster and confirm no match."""
     async with FakeApiServer([SHOPS]) as other:
         monkeypatch.setenv("KUBECONFIG", str(other.kubeconfig(tmp_path / "other")))
         create(other, "good", {"timeout": "1w"}, SHOPS)
@@ -422,8 +438,8 @@ async def test_another_cluster(cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_pa
     assert "probably from another cluster" in found.err
 
 
-async def test_a_field_that_is_documented_as_something_else(server: FakeApiServer, cli: Cli) -> None:
-    """When other objects have durations by chance in a field that is described as a name, the value should only be possible."""
+async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeApiServer, cli: Cli) -> None:
+    """When a duration error matches a field that the CRD describes as a name, it should report it only as possible."""
     server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
     create(server, "a", {"account": "1w"})
     create(server, "b", {"account": "10m"})
@@ -431,8 +447,8 @@ async def test_a_field_that_is_documented_as_something_else(server: FakeApiServe
     assert (found.json["bad"], fields(found.json["possible"])) == ([], ["a spec.account"])
 
 
-async def test_the_resource_that_the_user_names(server: FakeApiServer, cli: Cli) -> None:
-    """When the line's type is no kind of the cluster, the named resource should count; when it is one, it should say so."""
+async def test_named_resource_is_trusted_unless_the_log_names_another(server: FakeApiServer, cli: Cli) -> None:
+    """When a resource is named, it should attribute the error to it, unless the log names another kind of the cluster."""
     server.add_resource(SHOPS)
     create(server, "a", {"timeout": "1w"})
     assert (await cli("scan", "nodepools", "--error", f"failed to list *v1.Source: {WEEK}")).code == 1
@@ -441,7 +457,7 @@ async def test_the_resource_that_the_user_names(server: FakeApiServer, cli: Cli)
     assert "the log names shops.v1.shop.test, which was not searched" in found.err
 
 
-async def test_nothing_is_found(cli: Cli) -> None:
+async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
     """When nothing fits, it should say what it has not searched and what to try next."""
     found = await cli("scan", "--error", WEEK, "-n", "clusters")
     assert found.code == 0
@@ -450,7 +466,7 @@ async def test_nothing_is_found(cli: Cli) -> None:
     assert "not searched: other kinds, labels" in (await cli("scan", "--error", LIST + WEEK)).err
 
 
-async def test_an_error_of_pythons_client(server: FakeApiServer, cli: Cli) -> None:
+async def test_python_client_error_gets_a_command_that_finds_the_object(server: FakeApiServer, cli: Cli) -> None:
     """When Python's client has failed, it should say that nothing was searched, and print a command that finds the object."""
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
     said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error

@@ -50,7 +50,7 @@ async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], l
         f"{SHOP_LIST}\n{WEEK}",
     ],
 )
-async def test_a_kind_outside_the_error(cli: Cli, log: str) -> None:
+async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str) -> None:
     """When a record names a resource or list kind that discovery knows, it should take that as the error's kind."""
     assert await scan(cli, log) == (["Shop"], ["shop spec.timeout"])
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
@@ -72,8 +72,8 @@ async def test_a_kind_outside_the_error(cli: Cli, log: str) -> None:
         'time: invalid duration "shops.shop.test"',
     ],
 )
-async def test_no_kind(cli: Cli, log: str) -> None:
-    """When a name is unknown, ambiguous, an ordinary word or part of another record, it should accuse no object."""
+async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) -> None:
+    """When a name is unknown, ambiguous, an ordinary word or in another log record, it should infer no kind from it."""
     assert await scan(cli, log) == ([None], [])
 
 
@@ -81,14 +81,14 @@ async def test_no_kind(cli: Cli, log: str) -> None:
     "other", [f"INFO nodepools.hypershift.openshift.io: {FAILED}", f"INFO failed to list *v1beta1.NodePool: {WEEK}"]
 )
 @pytest.mark.parametrize("order", [1, -1])
-async def test_one_error_for_two_kinds(cli: Cli, other: str, order: int) -> None:
+async def test_same_error_for_two_kinds_searches_both(cli: Cli, other: str, order: int) -> None:
     """When two records have the same error for different resources, it should search both, each once."""
     kinds, bad = await scan(cli, "\n".join([f"INFO shops.shop.test: {FAILED}", other][::order] * 2))
     assert (sorted(map(str, kinds)), sorted(bad)) == (["NodePool", "Shop"], ["pool spec.timeout", "shop spec.timeout"])
 
 
 @pytest.mark.parametrize("before", ['WARN kube_client::client: {"kind":"PodList","items":[]}\nINFO', "INFO pods:"])
-async def test_a_built_in_kind(server: FakeApiServer, cli: Cli, before: str) -> None:
+async def test_built_in_kind_is_searched_when_the_log_names_it(server: FakeApiServer, cli: Cli, before: str) -> None:
     """When the record names a built-in kind, it should search that kind, which it otherwise leaves out."""
     for name, sources in {"bad": None, "good": [{"secret": {}}]}.items():
         spec = {"volumes": [{"projected": {"sources": sources}}]}
@@ -111,7 +111,9 @@ REPLICAS = "json: cannot unmarshal string into Go struct field NodePoolSpec.spec
         "ERROR resource=shops",
     ],
 )
-async def test_a_record_that_mentions_an_unrelated_kind(server: FakeApiServer, cli: Cli, before: str) -> None:
+async def test_mention_of_an_unrelated_kind_does_not_hide_the_object(
+    server: FakeApiServer, cli: Cli, before: str
+) -> None:
     """When a record mentions a kind that is not the cause, it should still find the object that the error leads to."""
     create(server, "bad", {"replicas": "3"})
     outcome = await cli("scan", "--error", f"{before} {REPLICAS}", "-o", "json")
@@ -119,13 +121,13 @@ async def test_a_record_that_mentions_an_unrelated_kind(server: FakeApiServer, c
 
 
 async def test_a_mention_does_not_overrule_the_resource(cli: Cli) -> None:
-    """When the user names the resource, it should trust that over a mention, whatever other errors the log has."""
+    """When the user names a resource and the log record merely mentions another, it should use the named resource."""
     log = f"ERROR cannot create shops.shop.test: {WEEK}\nERROR failed to list *v1.Shop: illegal base64 data"
     assert await scan(cli, log, "nodepools") == ([None, "Shop"], ["pool spec.timeout"])
 
 
 async def test_a_mention_does_not_weaken_the_kind(server: FakeApiServer, cli: Cli) -> None:
-    """When an error names its group, and its repeat mentions a list kind of two groups, it should stay certain."""
+    """When an error names its group and a repeat mentions only an ambiguous kind, it should still confirm the match."""
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
     assert (await scan(cli, log))[1] == ["shop spec.timeout"]
@@ -140,7 +142,9 @@ KOTLIN = (
 
 @pytest.mark.parametrize("valid", [0, 2])
 @pytest.mark.parametrize("placement", [{}, {"zones": None}])
-async def test_a_missing_field(server: FakeApiServer, cli: Cli, valid: int, placement: Any) -> None:
+async def test_objects_that_lack_the_missing_field_are_possible(
+    server: FakeApiServer, cli: Cli, valid: int, placement: Any
+) -> None:
     """When Jackson reports a missing field, it should list the objects that lack it at that path, and no others."""
     for number in range(valid):
         create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})
@@ -150,7 +154,7 @@ async def test_a_missing_field(server: FakeApiServer, cli: Cli, valid: int, plac
     assert (report["bad"], fields(report["possible"])) == ([], [f"{name} spec.placement.zones" for name in "abc"])
 
 
-async def test_a_missing_field_that_the_crd_requires(server: FakeApiServer, cli: Cli) -> None:
+async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiServer, cli: Cli) -> None:
     """When the CRD requires the missing field as well, it should report the object as invalid."""
     zones = {"type": "array", "items": TEXT}
     server.create(
@@ -162,7 +166,7 @@ async def test_a_missing_field_that_the_crd_requires(server: FakeApiServer, cli:
 
 
 @pytest.mark.parametrize("auth", [{}, {"type": None}])
-async def test_a_missing_type_id(server: FakeApiServer, cli: Cli, auth: Any) -> None:
+async def test_objects_that_lack_the_type_id_are_possible(server: FakeApiServer, cli: Cli, auth: Any) -> None:
     """When Jackson reports a missing type id, it should list the objects in which that field is absent or null."""
     create(server, "good", {"auth": {"type": "tls"}})
     create(server, "bad", {"auth": auth})
@@ -190,7 +194,9 @@ ZONES = {"type": "object", "properties": {"zones": TEXT}}
         (NO_ZONES, [], None, {}, False),
     ],
 )
-async def test_a_crd_that_is_older(server: FakeApiServer, cli: Cli, log, arguments, schema, spec, older) -> None:
+async def test_field_unknown_to_the_cluster_suggests_an_outdated_crd(
+    server: FakeApiServer, cli: Cli, log, arguments, schema, spec, older
+) -> None:
     """When neither the CRD nor any object has the missing field, and only then, it should suspect an outdated CRD."""
     if schema is not None:
         server.create(CRDS, nodepools_crd(timeout=TEXT, **schema))

@@ -55,8 +55,10 @@ def named(output: str) -> list[str]:
 
 @pytest.mark.parametrize("message", [NOT_CONVERTED + 'Post "https://hook": EOF', NOT_DECRYPTED])
 @pytest.mark.parametrize(("count", "bad"), [(1, 1), (9, 1), (40, 20), (600, 3)])
-async def test_names_them_all(cli: Cli, server: FakeApiServer, message: str, count: int, bad: int) -> None:
-    """When some objects fail a list, it should name exactly those, with few reads for each."""
+async def test_objects_that_break_the_list_are_all_named(
+    cli: Cli, server: FakeApiServer, message: str, count: int, bad: int
+) -> None:
+    """When the server cannot convert or decrypt some objects, it should name exactly those, with few requests for each."""
     keys = sorted(random.Random(count).sample(fill(server, count), bad))
     choke_on(server, keys, message)
     outcome = await cli("scan", str(NODEPOOLS), "-A", "-o", "json")
@@ -70,21 +72,25 @@ async def test_names_them_all(cli: Cli, server: FakeApiServer, message: str, cou
     ("cause", "said"),
     [('Post "https://hook": no endpoints available for service "hook"', "cannot reach"), ("no", "all 20 objects")],
 )
-async def test_broken_webhook(cli: Cli, server: FakeApiServer, cause: str, said: str) -> None:
-    """When the webhook converts nothing, it should blame no object."""
+async def test_broken_conversion_webhook_blames_no_object(
+    cli: Cli, server: FakeApiServer, cause: str, said: str
+) -> None:
+    """When the conversion webhook fails for every object, it should report that instead of listing objects as invalid."""
     choke_on(server, fill(server, 20), NOT_CONVERTED + cause)
     assert said in (await cli("scan", str(NODEPOOLS), "-A")).error
 
 
-async def test_object_without_a_name(cli: Cli, server: FakeApiServer) -> None:
-    """When the server cannot decode an object and does not name it, it should say where the object stands."""
+async def test_unnamed_undecodable_object_is_located_by_its_predecessor(cli: Cli, server: FakeApiServer) -> None:
+    """When the server cannot decode an object and does not name it, it should name the preceding object in the list."""
     keys = fill(server, 50)
     choke_on(server, [keys[37]], "unexpected EOF")
     assert f"the object that follows {keys[36]};" in (await cli("scan", str(NODEPOOLS), "-A")).error
 
 
 @pytest.mark.parametrize("limit", ["MAX_OBJECTS", "MAX_READS"])
-async def test_bounds(cli: Cli, server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+async def test_search_limit_gives_a_partial_result_with_a_note(
+    cli: Cli, server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
     """When the search reaches a limit, it should name what it has found, and say that there may be more."""
     monkeypatch.setattr(unreadable, limit, 5)
     keys = fill(server, 20)
@@ -94,8 +100,8 @@ async def test_bounds(cli: Cli, server: FakeApiServer, monkeypatch: pytest.Monke
     assert "there may be more" in outcome.err
 
 
-async def test_same_answer_to_everything(cli: Cli, server: FakeApiServer) -> None:
-    """When each list gets the same names as causes, it should print them and stop."""
+async def test_repeated_storage_read_error_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
+    """When every list returns a StorageReadError with the same keys, it should print those objects and stop."""
     causes = [{"field": f"/registry/minions/{name}"} for name in ("one", "two\x1b[2J")]
     server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", "failed", causes=causes), times=None)
     outcome = await cli("scan", str(NODES))
@@ -104,8 +110,8 @@ async def test_same_answer_to_everything(cli: Cli, server: FakeApiServer) -> Non
     assert len(server.lists()) == 3
 
 
-async def test_no_right_to_get(cli: Cli, server: FakeApiServer) -> None:
-    """When single objects may not be read, it should say so, and blame none."""
+async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
+    """When it lacks the RBAC permission to get objects, it should report the 403 and list no object as invalid."""
     server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
     choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)
     assert "the search ended at 403" in (await cli("scan", str(NODEPOOLS), "-A")).error

@@ -45,8 +45,8 @@ async def watching(server: FakeApiServer, capsys: pytest.CaptureFixture[str], *o
         await asyncio.wait([task])
 
 
-async def test_the_story_of_an_object(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When objects come, change, turn bad, are mended and go, each step should be one line."""
+async def test_each_change_is_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
+    """When objects are added, modified, quarantined, fixed and deleted, it should print a line for each change."""
     server.create(NODEPOOLS, pool("old"))
     server.create(NODEPOOLS, pool("bad", "1"))
     async with watching(server, capsys) as screen:
@@ -75,8 +75,10 @@ async def test_the_story_of_an_object(server: FakeApiServer, capsys: pytest.Capt
 
 
 @pytest.mark.parametrize("once_good", [False, True])
-async def test_a_bad_object_goes(server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool) -> None:
-    """When a bad object is deleted, that should be said once, whether or not it could ever be read."""
+async def test_deletion_of_a_quarantined_object_is_printed_once(
+    server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool
+) -> None:
+    """When a quarantined object is deleted, it should print that once, whether or not the object was ever valid."""
     server.create(NODEPOOLS, pool("a", "1m" if once_good else "1", finalizers=["x/y"]))
     async with watching(server, capsys) as screen:
         server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
@@ -94,8 +96,8 @@ async def test_a_bad_object_goes(server: FakeApiServer, capsys: pytest.CaptureFi
         assert await screen.lines() == ["DELETED     clusters/a"]
 
 
-async def test_health(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When the server goes away and comes back, the state of the connection should be said, with the reason."""
+async def test_outage_and_recovery_are_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
+    """When the server goes down and recovers, it should print each change of health, with the cause of the failure."""
     async with watching(server, capsys) as screen:
         await screen.lines()
         await server.stop()
@@ -109,8 +111,10 @@ async def test_health(server: FakeApiServer, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.long
-async def test_another_cause(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When an outage goes on for another reason, that should be said, once; a permission is another team's than a network."""
+async def test_new_cause_of_an_outage_is_printed_once(
+    server: FakeApiServer, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When the cause of an outage changes from a connection error to a 403, it should print the new cause once."""
     async with watching(server, capsys) as screen:
         await screen.lines()
         await server.stop()
@@ -145,16 +149,16 @@ async def test_token_is_read_again(server: FakeApiServer, capsys: pytest.Capture
         assert "ADDED       clusters/a" in await screen.lines()
 
 
-async def test_it_ends(server: FakeApiServer, cli: Cli) -> None:
-    """When the time is over, a last line should sum up, and the code be 0."""
+async def test_watch_ends_with_a_summary_after_the_given_seconds(server: FakeApiServer, cli: Cli) -> None:
+    """When `--seconds` has elapsed, it should print a summary line and exit with 0."""
     server.create(NODEPOOLS, pool("a"))
     found = await cli("watch", "nodepools", "-A", "--seconds", "10")
     assert found.code == 0
     assert found.out.splitlines()[-1] == "1 object, 0 quarantined, health live"
 
 
-async def test_it_cannot_begin(server: FakeApiServer, cli: Cli) -> None:
-    """When the server refuses the list for good, one line should say why; when it is only late, that."""
+async def test_failed_initial_list_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
+    """When the initial list is forbidden or does not return in time, it should say which and exit with 2."""
     server.forbid(NODEPOOLS, "list")
     found = await cli("watch", "nodepools")
     assert found.code == 2
@@ -182,10 +186,10 @@ class Terminal(io.StringIO):
     ],
     ids=["terminal", "pipe", "NO_COLOR", "dumb"],
 )
-def test_colours(
+def test_colours_are_used_only_on_a_capable_terminal(
     stream: io.StringIO, variables: dict[str, str], colours: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the output is no terminal that wants colours, there should be none."""
+    """When the output is a pipe or a dumb terminal, or NO_COLOR is set, it should print no colours."""
     monkeypatch.setenv("TERM", "xterm")
     for name, value in variables.items():
         monkeypatch.setenv(name, value)

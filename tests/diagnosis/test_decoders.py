@@ -1,4 +1,4 @@
-"""The clues in the errors of Go, Jackson and serde, in every form in which a log has them."""
+"""Extracting clues (kind, field path and value) from logged decode errors of Go, Jackson and serde."""
 
 from __future__ import annotations
 
@@ -103,20 +103,20 @@ def errors_in(text: str) -> list[Clues]:
 
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
-def test_each_error_in_each_form(text: str, clues: Clues) -> None:
-    """When an error stands in a log, bare or quoted, it should give the same clues."""
+def test_every_log_format_gives_the_same_clues(text: str, clues: Clues) -> None:
+    """When a decode error is logged bare, as klog, logfmt or JSON, it should extract the same kind, field and value."""
     assert {name: errors_in(form(text)) for name, form in FORMS.items()} == {name: [clues] for name in FORMS}
 
 
-def test_each_row_has_an_example() -> None:
-    """When the table has a row, one of the errors above should be of it."""
+def test_every_pattern_has_an_example() -> None:
+    """When a pattern is in `decoders.PATTERNS`, it should match at least one example in `ERRORS`."""
     left = [row.pattern for row, pattern in decoders.PATTERNS if not any(pattern.search(text) for text, _ in ERRORS)]
     assert left == []
 
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
-def test_wrapped_and_cut(text: str, clues: Clues) -> None:
-    """When a terminal has wrapped a line it should give the same clues, and when it is cut short no other value or field."""
+def test_wrapped_or_truncated_line_gives_no_wrong_clues(text: str, clues: Clues) -> None:
+    """When a line is wrapped or truncated, it should extract the same value and field path, or a part of them."""
     line = FORMS["klog"](text)
     for width, frame in ((61, "{}\n"), (80, "{}\n"), (70, "│ {:70} │\n")):
         assert errors_in("".join(frame.format(line[n : n + width]) for n in range(0, len(line), width))) == [clues]
@@ -130,8 +130,8 @@ def test_wrapped_and_cut(text: str, clues: Clues) -> None:
             assert set(cut.trail) <= set(clues.trail), end
 
 
-def test_a_whole_log() -> None:
-    """When a log repeats its errors among other lines, also cut short, each should count once, with its own kind."""
+def test_repeated_errors_are_reported_once() -> None:
+    """When a log repeats errors, some truncated, among other lines, it should report each once with its own kind."""
     first, second = LIST + 'time: invalid duration "soon"', "unable to parse quantity's suffix"
     lines = ["failed to list *v1.Pod: forbidden", first[:-3], first, 'Warning: unknown field "spec.a"', "a line"]
     log = "".join(f"E0131 12:00:{n % 60:02}.{n} 1 a.go:{n}] {line}\n" for n, line in enumerate([*lines, second] * 50))
@@ -141,7 +141,7 @@ def test_a_whole_log() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_as_other_tools_write_it(encoding: str, end: str) -> None:
+def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) -> None:
     """When a log has a byte order mark, other line ends and grep's colours, it should give the same errors."""
     lines = [f'{LIST}time: invalid duration "{value}"' for value in ("bientôt", "soon")]
     text = end.join(["\ufeff", *["a line \U0001f600"] * 8000, *lines, ""])
@@ -151,15 +151,15 @@ def test_as_other_tools_write_it(encoding: str, end: str) -> None:
     assert Log.read(io.BytesIO(text.encode(encoding))).errors == expected
 
 
-def test_values_that_look_like_the_time_of_a_line() -> None:
+def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
     """When two errors differ only in a value that is a time of day, both should count."""
     values = ["00:10:00.0", "00:20:00.0"]
     log = "".join(f'time: invalid duration "{value}"\n' for value in values)
     assert [clues.value for clues in errors_in(log)] == values
 
 
-def test_limits() -> None:
-    """When lines are too long or errors too many, it should count that, and hold no more than a few lines."""
+def test_oversized_log_is_read_in_bounded_memory() -> None:
+    """When a log has overlong lines and too many errors, it should report both and use bounded memory."""
     lines = [b"time: invalid duration " + b"x" * size + b"\n" for size in (MAX_LINE, 8 * MAX_LINE)]
     lines += [b"no beginning of a record " * 40 + b"\n"] * 5000
     lines += [b'time: invalid duration "%d"\n' % number for number in range(2 * MAX_ERRORS)]
@@ -174,7 +174,7 @@ def test_limits() -> None:
     assert peak < 6 * MAX_LINE
 
 
-def test_any_text() -> None:
+def test_arbitrary_bytes_give_printable_clues() -> None:
     """When pieces of errors are mixed with any bytes, it should not raise, and describe what it has read in printable text."""
     chance = random.Random(1)
     pieces = [piece.encode() for text, _ in ERRORS for piece in (text, *text.split(" "))]

@@ -117,8 +117,8 @@ def plain(line: str) -> str:
     return line.replace("\x1b[96m", "").replace("\x1b[36m", "").replace("\x1b[0m", "")
 
 
-def test_prefixes_wrapping_and_neighbours() -> None:
-    """When an error has any tool's prefix, is wrapped, and stands between lines about another kind, it should mean the same."""
+def test_prefixes_wrapping_and_adjacent_lines_do_not_change_the_clues() -> None:
+    """When an error is prefixed, wrapped and surrounded by lines about another kind, it should be parsed the same way."""
     changed = [log for error, log in logs(random.Random(1)) if meaning(log) != meaning(error)]
     assert not changed, f"{len(changed)} of {EXAMPLES}, such as:\n{min(changed, key=len)}"
 
@@ -139,15 +139,15 @@ def test_two_errors_keep_their_kinds(prefix: str, width: int) -> None:
     assert [clues.kind for clues in errors_in(log)] == ["HelmRepository", "Shop", ""]
 
 
-def test_a_line_with_two_kinds() -> None:
-    """When one line joins the errors of two kinds, the kind in front of the decoder's error should count."""
+def test_kind_before_the_decode_error_wins() -> None:
+    """When one line aggregates errors of two kinds, it should use the kind that precedes the decode error."""
     (clues,) = errors_in(f"[{NEIGHBOURS[1]}, failed to list *v1.Shop: {WEEK}, {NEIGHBOURS[0]}]")
     assert clues.kind == "Shop"
 
 
 @pytest.mark.parametrize("escaped", [r"\ud83d\ude00", r"\U0001f600", r"\u{1f600}", r"\xf0\x9f\x98\x80", "\U0001f600"])
 @pytest.mark.parametrize("form", FORMS)
-def test_an_emoji(escaped: str, form: str) -> None:
+def test_escaped_emoji_is_decoded(escaped: str, form: str) -> None:
     """When JSON, Go or Rust has escaped a character beyond 16 bits, the value should have that character."""
     (clues,) = errors_in(FORMS[form](rf'time: invalid duration "\xc3\xa9{escaped}"'))
     assert clues.value == "é\U0001f600"

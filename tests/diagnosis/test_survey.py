@@ -1,4 +1,4 @@
-"""Generated faults in an object of real shape: the error's line leads to that value, and never to a good one."""
+"""A decode error leads to the wrongly typed field of a realistic object, and never to a valid field."""
 
 from __future__ import annotations
 
@@ -40,8 +40,10 @@ def values(tree: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("form", ["struct field Part.items.{trail}", "struct field Part.{last}", "value"])
-async def test_generated_faults(form: str) -> None:
-    """When any value has another type, it should be bad, or possible if Go gives no whole trail; no other should be bad."""
+async def test_wrongly_typed_field_is_found_without_false_positives(form: str) -> None:
+    """When a random field has the wrong type, it should report no other field as invalid, and report that field as
+    invalid, or at least as possible if Go's error lacks the full field path.
+    """
     chance = random.Random(form)
     async with FakeApiServer([WORKLOADS]) as server, server.api_client() as api:
 

@@ -36,7 +36,9 @@ def connection() -> ConnectionStatus:
         (True, 101, True, True, True, "stopped"),
     ],
 )
-async def test_state(failing: bool, silence: float, synced: bool, ended: bool, overfull: bool, state: str):
+async def test_state_reflects_the_most_severe_problem(
+    failing: bool, silence: float, synced: bool, ended: bool, overfull: bool, state: str
+):
     """When several things are wrong, the state should name the worst."""
     one = connection()
     if failing:
@@ -45,8 +47,8 @@ async def test_state(failing: bool, silence: float, synced: bool, ended: bool, o
     assert state_of(one, synced=synced, ended=ended, bad_data=overfull) == state
 
 
-async def test_connection():
-    """When requests fail and succeed, it should count, remember the last error, and measure the silence."""
+async def test_connection_status_tracks_failures_and_last_contact():
+    """When requests fail and succeed, it should track the failure count, the last error and the time since contact."""
     woken = []
     one = connection()
     one.on_failure = lambda: woken.append(True)
@@ -64,8 +66,8 @@ async def test_connection():
     assert (one.failing, one.failures, one.last_error) == (False, 0, REFUSED)
 
 
-async def test_watches_that_bring_nothing():
-    """When watches are accepted and bring nothing, only the first two since the last confirmation should pass for contact."""
+async def test_only_two_consecutive_empty_watches_count_as_contact():
+    """When consecutive watches open but deliver nothing, it should count only the first two as contact with the server."""
     one = connection()
     for silence in (0, 0, 60, 120):
         await asyncio.sleep(60)
@@ -85,7 +87,7 @@ async def test_watches_that_bring_nothing():
 # ---------------------------------------------------------------------- of a whole informer
 
 
-async def test_a_life():
+async def test_health_tracks_start_failure_recovery_and_stop():
     """When an informer starts, fails, recovers and ends, its health should say so each time."""
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
@@ -123,8 +125,8 @@ async def test_a_life():
         ended.state = "live"  # type: ignore[misc]
 
 
-async def test_silence():
-    """When nothing is heard for longer than any watch may live, it should be stale, and live again at the next sign."""
+async def test_informer_is_stale_after_a_long_silence_until_the_next_event():
+    """When nothing arrives for longer than the longest watch timeout, it should report `stale` until the next event."""
 
     class Deaf(FakeListerWatcher):
         """Its watches neither bring anything nor end."""
@@ -145,8 +147,8 @@ async def test_silence():
         assert informer.health.state == "live"
 
 
-async def test_too_many_bad_objects():
-    """When more objects turn bad than allowed while watching, it should be failing, go on, and be live again below."""
+async def test_informer_is_failing_while_the_quarantine_is_over_its_limit():
+    """When more than `max_entries` objects become invalid, it should keep watching and report `failing` until they fit."""
     fake = source("a", "b")
     quarantine = Quarantine(max_entries=1)
     async with SharedInformer(DegradedListerWatcher(fake, checks=[TIMEOUT_CHECK], quarantine=quarantine)) as informer:
@@ -162,8 +164,8 @@ async def test_too_many_bad_objects():
         assert informer.lister.get("b", namespace="default")["spec"] == {"timeout": "1s"}
 
 
-async def test_a_secret_that_a_decoder_quotes():
-    """When the resource is sensitive, the last error should not carry a foreign error's text."""
+async def test_last_error_omits_exception_text_for_secrets():
+    """When a list of Secrets raises a third-party exception, it should put only the exception's type in `last_error`."""
     fake = source(resource=Resource("", "v1", "secrets"))
     fake.fail_lists(ValueError("cannot decode 'hunter2'"))
     async with SharedInformer(fake) as informer:

@@ -26,8 +26,8 @@ def options(registry: CollectorRegistry, name: str = "", **more) -> InformerOpti
     return InformerOptions(registry=registry, name=name, **more)
 
 
-async def test_what_is_counted(registry: CollectorRegistry):
-    """When an informer works on a registry, its gauges and counters should follow it."""
+async def test_metrics_track_requests_events_and_cache_state(registry: CollectorRegistry):
+    """When an informer has a registry, it should export its requests, events, object counts and health until it stops."""
 
     def value(name: str, **labels: str) -> float | None:
         return registry.get_sample_value(f"informer_{name}", {"resource": WIDGETS, "informer": "mine", **labels})
@@ -63,8 +63,8 @@ async def test_what_is_counted(registry: CollectorRegistry):
     assert "mine" not in generate_latest(registry).decode()
 
 
-async def test_backlog_and_merging(registry: CollectorRegistry):
-    """When a handler is behind, its backlog should be seen, and so should the changes it is spared."""
+async def test_handler_backlog_and_merged_changes_are_exported(registry: CollectorRegistry):
+    """When a handler falls behind, it should export the size of the backlog and the number of merged changes."""
 
     def value(name: str) -> float | None:
         return registry.get_sample_value(f"informer_{name}", {"resource": WIDGETS, "informer": ""})
@@ -86,7 +86,7 @@ async def test_backlog_and_merging(registry: CollectorRegistry):
         assert value("handler_backlog") <= 7
 
 
-async def test_two_informers_on_one_registry(registry: CollectorRegistry):
+async def test_informers_on_one_registry_have_separate_series(registry: CollectorRegistry):
     """When two informers share a registry, each should have its own series."""
     async with (
         SharedInformer(source("a"), options=options(registry, "one")) as one,
@@ -102,10 +102,8 @@ async def test_two_informers_on_one_registry(registry: CollectorRegistry):
     assert text.count("# TYPE informer_objects gauge") == 1
 
 
-async def test_two_informers_of_the_same_name(registry: CollectorRegistry):
-    """When informers of two clusters have the same labels, neither should hide the other, whichever ends first; and the next one
-    should begin at zero.
-    """
+async def test_duplicate_informer_labels_get_a_numbered_suffix(registry: CollectorRegistry):
+    """When two informers have the same labels, it should number the second, and reset counters when a label is reused."""
 
     def objects() -> dict[str, float]:
         return {
@@ -132,8 +130,8 @@ async def test_two_informers_of_the_same_name(registry: CollectorRegistry):
 
 
 @pytest.mark.parametrize("end", ["left", "bug"])
-async def test_fifty_informers_leave_nothing(registry: CollectorRegistry, end: str):
-    """When an informer has ended, by a bug or not, none of its series should be left, even if its object is still held."""
+async def test_stopped_or_crashed_informers_leave_no_series(registry: CollectorRegistry, end: str):
+    """When an informer stops or crashes, it should remove its series, even if the informer is still referenced."""
 
     async def broken() -> None:
         raise LookupError("a bug")
@@ -152,8 +150,8 @@ async def test_fifty_informers_leave_nothing(registry: CollectorRegistry, end: s
     assert [line for line in generate_latest(registry).splitlines() if not line.startswith(b"#")] == []
 
 
-def test_names_are_known_before_the_first_series(registry: CollectorRegistry):
-    """When a scrape asks for some names only, it should get them; and a name that is taken should be refused."""
+def test_metric_names_are_declared_to_the_registry(registry: CollectorRegistry):
+    """When an informer is registered, it should support scrapes by metric name and reject a duplicate metric name."""
     observed = SharedInformer(source("a"))
     observe(registry, observed, WIDGETS, "")
     text = generate_latest(registry.restricted_registry(["informer_objects"])).decode()
@@ -163,7 +161,7 @@ def test_names_are_known_before_the_first_series(registry: CollectorRegistry):
         Gauge("informer_synced", "another", registry=registry)
 
 
-async def test_an_informer_that_nobody_holds(registry: CollectorRegistry):
+async def test_unreferenced_running_informer_keeps_its_series(registry: CollectorRegistry):
     """When a program keeps only the lister of a running informer, the informer's series should stay."""
 
     async def start() -> tuple[Lister[KubeObject], weakref.ref[SharedInformer]]:
@@ -182,10 +180,8 @@ async def test_an_informer_that_nobody_holds(registry: CollectorRegistry):
 
 
 @pytest.mark.parametrize("end", ["left", "cancelled", "stopped", "in a factory"])
-async def test_an_informer_that_is_gone(registry: CollectorRegistry, end: str):
-    """When an informer has ended, its series should be gone at once, and it, too, as soon as nobody holds it: not when the
-    collector runs.
-    """
+async def test_stopped_informer_is_freed_without_garbage_collection(registry: CollectorRegistry, end: str):
+    """When an informer stops, it should remove its series at once and be freed by reference counting alone."""
     references: list[weakref.ref[SharedInformer]] = []
 
     def new() -> SharedInformer:
@@ -243,7 +239,7 @@ async def test_no_object_names_in_labels(registry: CollectorRegistry):
         assert "tell-tale" not in text
 
 
-def test_a_registry_can_be_forgotten():
+def test_dropped_registry_is_not_kept_alive():
     """When a registry is dropped, nothing here should keep it alive."""
 
     class Observed:
@@ -256,7 +252,7 @@ def test_a_registry_can_be_forgotten():
     assert reference() is None
 
 
-def test_no_registry():
+def test_recorder_without_a_registry_is_a_no_op():
     """When there is no registry, nothing should be counted."""
     recorder = observe(None, object(), WIDGETS, "")  # type: ignore[arg-type]
     assert type(recorder) is Recorder
@@ -266,7 +262,7 @@ def test_no_registry():
     recorder.merged(1)
 
 
-def test_no_import_without_a_registry():
+def test_importing_informer_does_not_import_prometheus_client():
     """When only `informer` is imported, prometheus_client should not be."""
     code = "import informer, sys; sys.exit('prometheus_client' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0

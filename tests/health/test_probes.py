@@ -1,4 +1,4 @@
-"""`readiness` and `liveness`: what a kubelet is told, and what it is never told."""
+"""The status codes and bodies that `readiness` and `liveness` return for kubelet probes."""
 
 from __future__ import annotations
 
@@ -16,77 +16,79 @@ PODS = Resource.parse("pods.v1")
 
 
 @frozen
-class Told:
-    """An informer in a state of the table's choice."""
+class StubInformer:
+    """An informer with a fixed health."""
 
     health: Health
     resource: Resource = PODS
     name: str = ""
 
 
-def told(state: State, *, synced: bool, error: str | None = None, quarantined: int = 0) -> Told:
-    return Told(Health(state, synced, synced and not quarantined, quarantined, 0.0, error, None, 0))
+def stub(state: State, *, synced: bool, error: str | None = None, quarantined: int = 0) -> StubInformer:
+    return StubInformer(Health(state, synced, synced and not quarantined, quarantined, 0.0, error, None, 0))
 
 
 @pytest.mark.parametrize(
     ("informer", "ready", "live", "line"),
     [
-        (told("starting", synced=False), 503, 200, "pods.v1: starting, not synced\n"),
+        (stub("starting", synced=False), 503, 200, "pods.v1: starting, not synced\n"),
         (
-            told("failing", synced=False, error="403 Forbidden: no"),
+            stub("failing", synced=False, error="403 Forbidden: no"),
             503,
             200,
             "pods.v1: failing, not synced, last error: 403 Forbidden: no\n",
         ),
-        (told("live", synced=True, error="over"), 200, 200, "pods.v1: live, synced\n"),
-        (told("live", synced=True, quarantined=3), 200, 200, "pods.v1: live, synced, 3 withheld\n"),
-        (told("stale", synced=True), 200, 200, "pods.v1: stale, synced\n"),
-        (told("failing", synced=True, error="x"), 200, 200, "pods.v1: failing, synced, last error: x\n"),
-        (told("stopped", synced=True), 200, 503, "pods.v1: stopped, synced\n"),
+        (stub("live", synced=True, error="over"), 200, 200, "pods.v1: live, synced\n"),
+        (stub("live", synced=True, quarantined=3), 200, 200, "pods.v1: live, synced, 3 withheld\n"),
+        (stub("stale", synced=True), 200, 200, "pods.v1: stale, synced\n"),
+        (stub("failing", synced=True, error="x"), 200, 200, "pods.v1: failing, synced, last error: x\n"),
+        (stub("stopped", synced=True), 200, 503, "pods.v1: stopped, synced\n"),
     ],
     ids=["starting", "refused", "live", "degraded", "stale", "failing", "stopped"],
 )
-def test_states(informer: Told, ready: int, live: int, line: str) -> None:
-    """When an informer is in a state, ready should mean synced once, and live should mean not ended."""
+def test_ready_means_synced_and_live_means_not_stopped(
+    informer: StubInformer, ready: int, live: int, line: str
+) -> None:
+    """When an informer is probed, it should pass readiness if it has ever synced, and liveness unless it has stopped."""
     assert readiness(informer) == (ready, line)
     assert liveness(informer) == (live, line)
 
 
-def test_several() -> None:
-    """When one of several is not well, the answer should be no, with a line for each."""
-    good, bad = told("live", synced=True), told("starting", synced=False)
+def test_one_unhealthy_informer_fails_the_probe() -> None:
+    """When one of several informers fails a probe, it should return 503 with one line per informer."""
+    good, bad = stub("live", synced=True), stub("starting", synced=False)
     assert readiness(good, bad) == (503, "pods.v1: live, synced\npods.v1: starting, not synced\n")
     assert readiness(good, good)[0] == 200
-    assert liveness(good, told("stopped", synced=True))[0] == 503
+    assert liveness(good, stub("stopped", synced=True))[0] == 503
 
 
-def test_one_resource_in_two_scopes() -> None:
+def test_probe_lines_use_informer_names() -> None:
     """When informers of one resource have names, the lines should tell them apart."""
-    health = told("live", synced=True).health
-    one, other = Told(health, name="pods.v1 (ns=a)"), Told(health, name="pods.v1 (ns=b)")
+    health = stub("live", synced=True).health
+    one, other = StubInformer(health, name="pods.v1 (ns=a)"), StubInformer(health, name="pods.v1 (ns=b)")
     assert readiness(one, other) == (200, "pods.v1 (ns=a): live, synced\npods.v1 (ns=b): live, synced\n")
     assert liveness(other) == (200, "pods.v1 (ns=b): live, synced\n")
 
 
-def test_without_a_name() -> None:
-    """When what is asked has no name at all, its resource should do."""
+def test_probe_line_falls_back_to_the_resource() -> None:
+    """When the probed object has no `name` attribute, it should use the name of its resource."""
 
     @frozen
     class Nameless:
-        health: Health = told("live", synced=True).health
+        health: Health = stub("live", synced=True).health
         resource: Resource = WIDGETS
 
     assert readiness(Nameless()) == (200, "widgets.v1.example.test: live, synced\n")
 
 
-def test_none() -> None:
-    """When there is no informer, nothing should be called ready, and nothing dead."""
+def test_no_informers_is_live_but_not_ready() -> None:
+    """When no informer is passed, it should fail readiness and pass liveness."""
     assert readiness() == (503, "no informers\n")
     assert liveness() == (200, "no informers\n")
 
 
-async def test_a_life() -> None:
-    """When an informer starts against a failing server, syncs, loses it and ends, the probes should tell."""
+async def test_probes_track_sync_and_stop() -> None:
+    """When an informer starts, syncs and stops, it should be ready from the sync onward and live until the stop."""
     source = FakeListerWatcher(WIDGETS)
     source.create("a", {"timeout": "1"})
     source.fail_lists(ApiError("down", status=503), None)
@@ -103,9 +105,9 @@ async def test_a_life() -> None:
 
 
 @pytest.mark.parametrize("probe", [readiness, liveness])
-def test_a_list_of_informers(probe: Callable[..., object]) -> None:
+def test_list_of_informers_raises_type_error(probe: Callable[..., object]) -> None:
     """When informers are passed as one list, the error should say how to pass them."""
     with pytest.raises(
         TypeError, match=r"each argument must be one informer, not list; .* readiness\(\*factory.informers\)"
     ):
-        probe([told("live", synced=True)])
+        probe([stub("live", synced=True)])

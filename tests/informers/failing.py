@@ -14,14 +14,14 @@ from informer import (
 
 HOUR = 3600.0
 FORBIDDEN = ApiError("widgets.example.test is forbidden", status=403, reason="Forbidden")
-REFUSED = OSError("connection refused")
+CONNECTION_REFUSED = OSError("connection refused")
 
 
 class Bug(Exception):
     pass
 
 
-def bug_at(informer: SharedInformer, seconds: float) -> None:
+def crash_after(informer: SharedInformer, seconds: float) -> None:
     """Let an internal task of the informer die; it must have a resync period."""
 
     async def broken() -> None:
@@ -31,7 +31,7 @@ def bug_at(informer: SharedInformer, seconds: float) -> None:
     informer.scopes[""].options = InformerOptions(resync_period=seconds)
 
 
-def nothing_left() -> None:
+def assert_no_leaked_tasks() -> None:
     gc.collect()
     assert asyncio.all_tasks() == {asyncio.current_task()}
     task = asyncio.current_task()

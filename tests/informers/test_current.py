@@ -1,4 +1,4 @@
-"""A cache that calls itself `live` is current: after its first list, and whenever another list is due."""
+"""An informer reports `live` only if its cache is current, after the first list and whenever a relist is due."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from informer.core.errors import StreamBrokenError
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 
-FAILED = ApiError("etcdserver: request timed out", status=500)
-NOT_CONVERTED = ApiError("conversion webhook for example.test/v1, Kind=Widget failed: no size", status=500)
+ETCD_TIMEOUT = ApiError("etcdserver: request timed out", status=500)
+CONVERSION_FAILED = ApiError("conversion webhook for example.test/v1, Kind=Widget failed: no size", status=500)
 
 
-class Server(FakeListerWatcher):
+class LaggingServer(FakeListerWatcher):
     """Answers from `past` wherever a watch cache may, and fails other lists with `error`."""
 
-    past: Page[KubeObject] | None = None
+    stale_page: Page[KubeObject] | None = None
     error: ApiError | None = None
 
     async def list(self, options: ListOptions, /) -> Page[KubeObject]:
         page = await super().list(options)
-        if self.past is not None and options.resource_version:
-            return self.past
+        if self.stale_page is not None and options.resource_version:
+            return self.stale_page
         if self.error is not None:
             raise self.error
         return page
 
 
-async def states(informer: SharedInformer[KubeObject], seconds: int) -> set[str]:
+async def sample_health_states(informer: SharedInformer[KubeObject], seconds: int) -> set[str]:
     seen: set[str] = set()
     for _ in range(seconds):
         await asyncio.sleep(1)
@@ -39,19 +39,19 @@ async def states(informer: SharedInformer[KubeObject], seconds: int) -> set[str]
     return seen
 
 
-async def test_first_list() -> None:
-    """When the server's cache lags, the first list should have what exists all the same."""
-    server = Server(WIDGETS)
-    server.past = Page([], server.create("old").resource_version)
+async def test_first_list_bypasses_a_stale_watch_cache() -> None:
+    """When the server's watch cache lags, it should still get every existing object in the first list."""
+    server = LaggingServer(WIDGETS)
+    server.stale_page = Page([], server.create("old").resource_version)
     async with SharedInformer(server) as informer:
         await informer.wait_for_sync()
         assert [*informer.lister.keys()] == ["default/old"]
 
 
-async def test_first_list_from_the_cache() -> None:
-    """When the first list need not be consistent, it should be what the server has at hand, and only the first."""
-    server = Server(WIDGETS)
-    server.past = Page([], server.create("old").resource_version)
+async def test_inconsistent_first_list_may_come_from_the_watch_cache() -> None:
+    """When `consistent_first_list` is False, it should read only the first list from the server's watch cache."""
+    server = LaggingServer(WIDGETS)
+    server.stale_page = Page([], server.create("old").resource_version)
     async with SharedInformer(server, options=InformerOptions(consistent_first_list=False)) as informer:
         await informer.wait_for_sync()
         assert "default/old" not in informer.lister
@@ -59,9 +59,9 @@ async def test_first_list_from_the_cache() -> None:
         assert "default/old" in informer.lister
 
 
-async def test_lists_in_place_of_watches() -> None:
-    """When watches are refused and the objects fill several pages, a list should bring what has changed."""
-    server = Server(WIDGETS)
+async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
+    """When watches are forbidden and the objects fill several pages, it should find changes by relisting."""
+    server = LaggingServer(WIDGETS)
     for number in range(501):
         server.create(f"w{number}")
     server.fail_watches(*[ApiError("no", status=403)] * 100)
@@ -73,15 +73,15 @@ async def test_lists_in_place_of_watches() -> None:
 
 
 @pytest.mark.parametrize("why", ["period", "long period", "asked", "lost event"])
-async def test_overdue_list(why: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a list is due and fails, no watch should make the cache `live`, and the list should be tried until it works."""
-    server = Server(WIDGETS, bookmark_period=5)
+async def test_informer_is_failing_until_an_overdue_relist_succeeds(why: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a relist is due and fails, it should retry and report `failing` until one succeeds, even if watches work."""
+    server = LaggingServer(WIDGETS, bookmark_period=5)
     server.create("a")
     period = {"period": 15.0, "long period": 3600.0}.get(why)
     async with SharedInformer(server, options=InformerOptions(relist_period=period)) as informer:
         await informer.wait_for_sync()
         await asyncio.sleep(1)
-        server.error = FAILED
+        server.error = ETCD_TIMEOUT
         if why == "asked":
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(informer.relist(), 1)
@@ -89,27 +89,27 @@ async def test_overdue_list(why: str, caplog: pytest.LogCaptureFixture) -> None:
             server.drop_watches(StreamBrokenError("cut"))
         await asyncio.sleep(1.1 * (period or 10))
         server.create("b")
-        assert await states(informer, 900) == {"failing"}
+        assert await sample_health_states(informer, 900) == {"failing"}
         assert "answers again" not in caplog.text
         assert "default/b" in informer.lister
         assert server.count("list") < (70 if why == "period" else 12)
         server.error = None
         await asyncio.sleep(660)
         lists = server.count("list")
-        assert await states(informer, 700) == {"live"}
+        assert await sample_health_states(informer, 700) == {"live"}
         assert period or server.count("list") == lists
         assert caplog.text.count("answers again") == 1
 
 
-async def test_list_that_fell_into_an_outage() -> None:
-    """When the server is back after a long outage, the overdue list should not wait for its own long delay."""
-    server = Server(WIDGETS)
+async def test_overdue_relist_is_retried_soon_after_an_outage() -> None:
+    """When the server recovers from a long outage, it should retry an overdue relist without waiting out its backoff."""
+    server = LaggingServer(WIDGETS)
     server.create("a")
     async with SharedInformer(server, options=InformerOptions(relist_period=1000)) as informer:
         await informer.wait_for_sync()
         await asyncio.sleep(1)
-        server.error = FAILED
-        server.fail_watches(*[FAILED] * 1000)
+        server.error = ETCD_TIMEOUT
+        server.fail_watches(*[ETCD_TIMEOUT] * 1000)
         server.drop_watches()
         while server.count("list") < 8:  # noqa: ASYNC110 - on the virtual clock
             await asyncio.sleep(10)
@@ -122,12 +122,12 @@ async def test_list_that_fell_into_an_outage() -> None:
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"]) -> None:
     """When lists fail and watches only repeat one version, it should call `on_unhealthy`."""
-    server, reports = Server(WIDGETS, bookmark_period=5), list[Health]()
+    server, reports = LaggingServer(WIDGETS, bookmark_period=5), list[Health]()
     server.create("a")
     options = InformerOptions(initial_list=initial_list, relist_period=60, on_unhealthy=reports.append)
     async with SharedInformer(server, options=options) as informer:
         await informer.wait_for_sync()
-        server.error, server.streaming_lists = NOT_CONVERTED, False
+        server.error, server.streaming_lists = CONVERSION_FAILED, False
         await asyncio.sleep(700)
         assert [health.state for health in reports] == ["failing"]
 
@@ -136,8 +136,8 @@ async def test_log_points_to_scan(caplog: pytest.LogCaptureFixture) -> None:
     """When the server says that it cannot read its storage, and not only that it starts, the log should name `scan`."""
     starting = "storage is (re)initializing"
     unreadable = f'{starting}: failed to list: unable to transform key "/registry/example.test/widgets/a/b"'
-    server = Server(WIDGETS)
-    server.fail_lists(ApiError(starting, status=429), ApiError(unreadable, status=429), NOT_CONVERTED)
+    server = LaggingServer(WIDGETS)
+    server.fail_lists(ApiError(starting, status=429), ApiError(unreadable, status=429), CONVERSION_FAILED)
     async with SharedInformer(server) as informer:
         await informer.wait_for_sync()
     command = "`python -m informer scan widgets.v1.example.test -A`"

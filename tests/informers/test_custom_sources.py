@@ -1,4 +1,4 @@
-"""What the author of a source, a check or an index function learns when that code misbehaves."""
+"""How errors in a custom ListerWatcher, check or index function are reported."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HOUR = 3600
 
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
-async def test_a_decoder_that_failed_once(initial_list) -> None:
+async def test_relist_admits_an_object_after_a_transient_decode_error(initial_list) -> None:
     """When `decode` has failed once for a valid object, the next list should admit the unchanged object."""
     errors = [OSError("the lookup failed")]
 
@@ -63,8 +63,8 @@ async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.
         assert wrapper.quarantine["default/bad"].times_seen == 3
 
 
-async def test_changed_problems_of_an_unchanged_object() -> None:
-    """When a relist finds other problems in an unchanged object, handlers should be told of them."""
+async def test_changed_problems_of_an_unchanged_object_reach_handlers() -> None:
+    """When a relist finds different problems in an unchanged object, it should call `on_quarantined` again."""
     keys, summaries = {"default/a"}, []
     fake = source()
     fake.create("a", {"timeout": "1"})
@@ -78,8 +78,10 @@ async def test_changed_problems_of_an_unchanged_object() -> None:
 
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
-async def test_dicts_under_the_wrapper(item: object) -> None:
-    """When a source lists or yields dicts, the wrapper should raise a TypeError that names KubeObject and ListWatch."""
+async def test_source_that_returns_dicts_raises_type_error(item: object) -> None:
+    """When a source lists or yields dicts, DegradedListerWatcher should raise a TypeError that names KubeObject and
+    ListWatch.
+    """
     wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
     with pytest.raises(TypeError, match=r"dict, which.*ListWatch.*KubeObject"):
         await wrapper.list(ListOptions())
@@ -88,7 +90,7 @@ async def test_dicts_under_the_wrapper(item: object) -> None:
 
 
 @pytest.mark.parametrize("result", [[], {"items": []}])
-async def test_a_list_that_is_not_a_page(result: object) -> None:
+async def test_list_result_that_is_not_a_page_stops_the_informer(result: object) -> None:
     """When `list()` returns a list or a dict, the informer should end with an error that names Page and ListWatch."""
 
     class Plain(Scripted):
@@ -100,7 +102,7 @@ async def test_a_list_that_is_not_a_page(result: object) -> None:
             await asyncio.sleep(1)
 
 
-class Slow:
+class SlowSource:
     """A source that ignores its timeouts. Each step takes the given number of seconds."""
 
     resource = WIDGETS
@@ -135,9 +137,11 @@ class Slow:
         ("stream", 2, "watch() has not ended after"),
     ],
 )
-async def test_an_overdue_call(step: str, calls: int, text: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_overdue_source_call_is_logged_once_and_not_cancelled(
+    step: str, calls: int, text: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a call of a source takes an hour, there should be one warning that names it, and it should not be cancelled."""
-    slow = Slow(**{step: HOUR})
+    slow = SlowSource(**{step: HOUR})
     async with SharedInformer(slow) as informer:
         await asyncio.sleep(HOUR - 1)
         assert slow.calls == calls
@@ -149,7 +153,7 @@ async def test_an_overdue_call(step: str, calls: int, text: str, caplog: pytest.
     assert record.getMessage().startswith(f"widgets.v1.example.test: the source's {text}")
 
 
-async def test_an_endless_watch_that_delivers(caplog: pytest.LogCaptureFixture) -> None:
+async def test_overdue_watch_is_logged_only_once_it_is_idle(caplog: pytest.LogCaptureFixture) -> None:
     """When a watch ignores its timeout but delivers events, it should be reported only after it has fallen silent."""
 
     async def events():
@@ -166,9 +170,9 @@ async def test_an_endless_watch_that_delivers(caplog: pytest.LogCaptureFixture) 
     assert "watch() has not ended after 3660 s" in message
 
 
-async def test_slow_calls_within_their_timeouts(caplog: pytest.LogCaptureFixture) -> None:
-    """When each page and each watch keeps its timeout, nothing should be logged, nor after the informer has ended."""
-    async with SharedInformer(Slow(page=110, pages=5, opening=110)) as informer:
+async def test_slow_calls_within_their_timeouts_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """When each page and watch finishes within its timeout, it should log nothing, even after the informer stops."""
+    async with SharedInformer(SlowSource(page=110, pages=5, opening=110)) as informer:
         await asyncio.sleep(HOUR)
         assert len(informer.lister) == 5
     await asyncio.sleep(HOUR)
@@ -184,21 +188,21 @@ async def test_slow_calls_within_their_timeouts(caplog: pytest.LogCaptureFixture
         ("wrong", "must return problems and returned something else"),
     ],
 )
-async def test_a_check_that_returns_something_else(result: object, text: str) -> None:
+async def test_wrong_return_type_of_a_check_is_explained(result: object, text: str) -> None:
     """When a check returns anything but a collection of problems, the message should say what it has to return."""
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: result]).list(ListOptions())).items
     assert text in item.entry.summary
     assert item.entry.summary.endswith("a check returns a list of its problems, or [] for a valid object")
 
 
-async def test_a_check_that_raises() -> None:
+async def test_type_error_in_a_check_is_not_blamed_on_its_return_value() -> None:
     """When a check raises a TypeError of its own, the message should not blame its return value."""
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: list(None)]).list(ListOptions())).items
     assert "is not iterable" in item.entry.summary
     assert "a check returns" not in item.entry.summary
 
 
-async def indexed() -> tuple[Bench, Lister[KubeObject]]:
+async def cache_with_failing_index() -> tuple[Bench, Lister[KubeObject]]:
     """A cache whose index function raises for the object `b`."""
     bench = Bench()
     bench.cache.add_index("team", lambda one: [one["spec"]["team"]])
@@ -206,9 +210,9 @@ async def indexed() -> tuple[Bench, Lister[KubeObject]]:
     return bench, Lister(WIDGETS, {"": bench.cache})
 
 
-async def test_an_index_function_that_raises() -> None:
-    """When an index function has raised for an object, a complete read of that index, and only that, should raise."""
-    bench, lister = await indexed()
+async def test_failing_index_function_makes_only_its_index_incomplete() -> None:
+    """When an index function raised for an object, it should fail only reads of that index with `require_complete`."""
+    bench, lister = await cache_with_failing_index()
     bench.cache.add_index("name", lambda one: [one.name])
     for _ in range(2):
         with pytest.raises(IncompleteError, match="index 'team' failed for 1 objects: ns/b") as raised:
@@ -222,8 +226,10 @@ async def test_an_index_function_that_raises() -> None:
 
 @pytest.mark.parametrize("how", ["update", "delete", "update in a list", "missing from a list", "quarantine, delete"])
 async def test_an_index_becomes_complete_again(how: str) -> None:
-    """When the object that an index function raised for is fixed or gone, a complete read should succeed again."""
-    bench, lister = await indexed()
+    """When the object that an index function raised for is fixed or deleted, it should allow reads with
+    `require_complete` again.
+    """
+    bench, lister = await cache_with_failing_index()
     a, fixed = good(obj("a", team="x")), good(obj("b", 2, team="y"))
     match how:
         case "update":

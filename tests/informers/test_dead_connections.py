@@ -1,4 +1,4 @@
-"""Connections that die in silence, and API servers behind a balancer that disagree."""
+"""Half-open connections, and inconsistent API servers behind a load balancer."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.balancer import Balancer, balancer
 from tests.clients import CLIENTS, open_client
 from tests.support import CLUSTERS, WIDGETS
 
-MOMENTS = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "12"))
+FAULT_EXAMPLES = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "12"))
 FAILURE = faults.status_answer(500, "InternalError", "no")
 
 
@@ -54,7 +54,7 @@ async def seconds_until_seen(server: FakeApiServer, informer: SharedInformer[Kub
 
 
 @asynccontextmanager
-async def following(
+async def synced_informer(
     url: str, package: str = "kubernetes_asyncio", options: InformerOptions | None = None, **scope: Any
 ) -> AsyncIterator[SharedInformer[KubeObject]]:
     async with open_client(package, url) as api, InformerFactory(api, options=options or InformerOptions()) as factory:
@@ -78,22 +78,26 @@ def url_of(front: Balancer) -> str:
 @pytest.mark.long
 @pytest.mark.ticking_too
 @pytest.mark.parametrize("watch_timeout", [10, 300])
-async def test_a_quiet_server(server: FakeApiServer, watch_timeout: float) -> None:
-    """When a healthy server has nothing to say, the informer should stay live, and list no more."""
-    told: list[object] = []
-    options = InformerOptions(watch_timeout=watch_timeout, on_unhealthy=told.append, unhealthy_after=2 * watch_timeout)
-    async with following(server.url, options=options) as informer:
+async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, watch_timeout: float) -> None:
+    """When a healthy server sends no events or bookmarks, it should stay `live` and not relist."""
+    reports: list[object] = []
+    options = InformerOptions(
+        watch_timeout=watch_timeout, on_unhealthy=reports.append, unhealthy_after=2 * watch_timeout
+    )
+    async with synced_informer(server.url, options=options) as informer:
         for _ in range(20):
             await asyncio.sleep(watch_timeout / 3)
             assert (informer.health.state, informer.health.last_error) == ("live", None)
-    assert (len(server.lists()), told) == (1, [])
+    assert (len(server.lists()), reports) == (1, [])
 
 
 @pytest.mark.parametrize(("watch_timeout", "is_cut"), [(300, True), (14, False)])
-async def test_a_proxy_that_cuts_idle_watches(
+async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, watch_timeout: float, is_cut: bool
 ) -> None:
-    """When a proxy cuts what is idle for 30 s, the manual's `watch_timeout` should spare the warnings and lists that follow."""
+    """When a proxy drops watches after 30 s, it should warn and relist only if `watch_timeout` lets them last that
+    long.
+    """
 
     async def cut(exchange: Exchange, proceed: Proceed) -> None:
         try:
@@ -102,40 +106,42 @@ async def test_a_proxy_that_cuts_idle_watches(
             await faults.NoAnswer(End.DROP)(exchange, proceed)
 
     server.faults.add(match("watch"), cut, times=None)
-    async with following(server.url, options=InformerOptions(watch_timeout=watch_timeout)) as informer:
+    async with synced_informer(server.url, options=InformerOptions(watch_timeout=watch_timeout)) as informer:
         await asyncio.sleep(300)
         assert await seconds_until_seen(server, informer, "late") < 5
     assert any(one.levelno >= logging.WARNING for one in caplog.records) is is_cut
     assert (len(server.lists()) > 1) is is_cut
 
 
-async def test_no_renewal_without_need(server: FakeApiServer) -> None:
-    """When bookmarks come, or the source has no connection, a watch should be left alone."""
+async def test_watch_with_bookmarks_or_in_memory_is_not_reopened(server: FakeApiServer) -> None:
+    """When bookmarks arrive, or the source is in memory, it should not reopen the watch early."""
     server.watch_rules.bookmark_period = 60
     in_memory = FakeListerWatcher(WIDGETS)
-    async with following(server.url), SharedInformer(in_memory):
+    async with synced_informer(server.url), SharedInformer(in_memory):
         await asyncio.sleep(295)
         assert len(server.watches()) == in_memory.count("watch") == 1
 
 
-async def test_a_slow_line_is_no_silence(server: FakeApiServer) -> None:
+async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer) -> None:
     """When one event takes minutes to arrive, its connection should be kept."""
     server.faults.add(match("watch"), faults.Drip(bytes_per_second=2, chunk=40), times=None)
-    async with following(server.url) as informer:
+    async with synced_informer(server.url) as informer:
         assert await seconds_until_seen(server, informer, "slow") > 100
         assert len(server.watches()) == 1
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("compaction", "first_bookmarks"), [(60, None), (300, 60)])
-async def test_a_server_that_forgets_versions(
+async def test_reopening_idle_watches_adds_no_relists_under_compaction(
     server: FakeApiServer, compaction: int, first_bookmarks: float | None
 ) -> None:
-    """When a server without bookmarks, or no longer with any, forgets old versions, renewals should not lead to a list each."""
+    """When a server compacts its history and sends no bookmarks, it should not relist each time it reopens an idle
+    watch.
+    """
     server.add_resource(CLUSTERS)
     server.watch_rules.bookmark_period = first_bookmarks
     unrenewed = FakeListerWatcher(WIDGETS, cluster=server)
-    async with following(server.url) as informer, SharedInformer(unrenewed):
+    async with synced_informer(server.url) as informer, SharedInformer(unrenewed):
         server.watch_rules.bookmark_period = None
         for number in range(7200 // compaction):
             await asyncio.sleep(compaction)
@@ -152,11 +158,13 @@ async def test_a_server_that_forgets_versions(
 @pytest.mark.long
 @pytest.mark.ticking_too
 @pytest.mark.parametrize("bookmarks", [60, None])
-async def test_at_any_moment(server: FakeApiServer, bookmarks: float | None, caplog: pytest.LogCaptureFixture) -> None:
+async def test_dead_connection_is_replaced_within_75_seconds(
+    server: FakeApiServer, bookmarks: float | None, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a connection dies at any moment of a watch, a change should arrive within 75 s, without an error or a list."""
     server.watch_rules.bookmark_period = bookmarks
-    async with following(server.url) as informer:
-        for number in range(MOMENTS):
+    async with synced_informer(server.url) as informer:
+        for number in range(FAULT_EXAMPLES):
             await asyncio.sleep(random.uniform(6, 400))
             if number % 2:  # shortly before its end
                 last = server.watches()[-1]
@@ -167,10 +175,10 @@ async def test_at_any_moment(server: FakeApiServer, bookmarks: float | None, cap
     assert not [one for one in caplog.records if one.levelno >= logging.INFO]
 
 
-async def test_the_version_has_expired_meanwhile(server: FakeApiServer) -> None:
-    """When a busy server has forgotten the version of a dead connection, a list should follow at once, each time."""
+async def test_version_that_expired_on_a_dead_connection_relists_at_once(server: FakeApiServer) -> None:
+    """When the resourceVersion expires while the connection is dead, it should relist without backoff each time."""
     server.watch_rules.bookmark_period = 60
-    async with following(server.url) as informer:
+    async with synced_informer(server.url) as informer:
         await asyncio.sleep(60)
         for name in "abc":
             server.end_watches(end=End.STALL)
@@ -180,9 +188,9 @@ async def test_the_version_has_expired_meanwhile(server: FakeApiServer) -> None:
             await asyncio.sleep(1)
 
 
-async def test_an_outage_at_the_end_of_a_watch(server: FakeApiServer) -> None:
-    """When a renewal gets no answer until its watch is long over, the next watch should be renewed all the same."""
-    async with following(server.url, options=InformerOptions(watch_timeout=80)) as informer:
+async def test_dead_connection_is_still_detected_after_a_hung_reconnect(server: FakeApiServer) -> None:
+    """When a reconnect hangs beyond the watch's timeout, it should still replace the next dead connection in 75 s."""
+    async with synced_informer(server.url, options=InformerOptions(watch_timeout=80)) as informer:
         server.faults.add(match("watch"), faults.NoAnswer())
         server.end_watches(end=End.STALL)
         await seconds_until_seen(server, informer, "a")
@@ -191,9 +199,9 @@ async def test_an_outage_at_the_end_of_a_watch(server: FakeApiServer) -> None:
 
 
 @pytest.mark.long
-async def test_many_watches(server: FakeApiServer) -> None:
+async def test_reconnects_of_many_dead_watches_are_spread_out(server: FakeApiServer) -> None:
     """When 60 connections die together, all should be replaced within 90 s, a few in each second."""
-    async with following(server.url, namespace=[f"n{number}" for number in range(60)]):
+    async with synced_informer(server.url, namespace=[f"n{number}" for number in range(60)]):
         server.end_watches(end=End.STALL)
         await asyncio.sleep(89)
         renewals = server.watches()[60:]
@@ -201,8 +209,8 @@ async def test_many_watches(server: FakeApiServer) -> None:
         assert max(Counter(int(one.time) for one in renewals).values()) <= 6
 
 
-async def test_a_proxy_that_holds_events_back(server: FakeApiServer) -> None:
-    """When a proxy hands out a watch only at its end, changes should arrive by then, without a list."""
+async def test_buffering_proxy_delays_events_without_causing_a_relist(server: FakeApiServer) -> None:
+    """When a proxy buffers a watch until it ends, it should receive the changes by then, without a relist."""
 
     async def hold_back(exchange: Exchange, proceed: Proceed) -> None:
         end, held = now() + int(exchange.request.query["timeoutSeconds"]), bytearray()
@@ -217,7 +225,7 @@ async def test_a_proxy_that_holds_events_back(server: FakeApiServer) -> None:
 
     server.watch_rules.bookmark_period = 60
     server.faults.add(match("watch"), hold_back, times=None)
-    async with following(server.url) as informer:
+    async with synced_informer(server.url) as informer:
         for name in "abc":
             assert await seconds_until_seen(server, informer, name) <= 605
     assert len(server.lists()) == 1
@@ -229,10 +237,10 @@ async def test_a_proxy_that_holds_events_back(server: FakeApiServer) -> None:
 @pytest.mark.long
 @pytest.mark.ticking_too
 @pytest.mark.parametrize("cure", ["list", "watch"])
-async def test_watches_that_only_open(server: FakeApiServer, cure: str) -> None:
-    """When watches open and break, and the lists in their place fail, it should not be live until either works."""
+async def test_watch_that_opens_and_breaks_does_not_count_as_live(server: FakeApiServer, cure: str) -> None:
+    """When watches open and then break, and relists fail, it should not report `live` until a watch or a list works."""
     server.watch_rules.bookmark_period = 60
-    async with following(server.url) as informer:
+    async with synced_informer(server.url) as informer:
         await asyncio.sleep(70)
         watches = server.faults.add(match("watch"), faults.Script(faults.Wait(40), End.RESET), times=None)
         whole_lists = match("list", when=lambda one: one.query.get("limit") != "1")
@@ -254,13 +262,15 @@ async def test_watches_that_only_open(server: FakeApiServer, cure: str) -> None:
 
 @pytest.mark.parametrize("package", CLIENTS)
 @pytest.mark.parametrize("watch_timeout", [10, 300])
-async def test_one_server_has_lost_etcd(server: FakeApiServer, package: str, watch_timeout: float) -> None:
-    """When one of two servers stands still and goes on serving watches, the next watch should reach the other."""
+async def test_watch_moves_away_from_a_stale_api_server(
+    server: FakeApiServer, package: str, watch_timeout: float
+) -> None:
+    """When one of two API servers is stale but still serves watches, it should reach the other with the next watch."""
     async with FakeApiServer([WIDGETS], bookmark_period=None) as frozen:
         create(frozen, "first")
         async with (
             balancer(port_of(frozen), port_of(server)) as front,
-            following(url_of(front), package, InformerOptions(watch_timeout=watch_timeout)) as informer,
+            synced_informer(url_of(front), package, InformerOptions(watch_timeout=watch_timeout)) as informer,
         ):
             assert frozen.open_watches() == 1
             assert await seconds_until_seen(server, informer, "new") <= min(75, 2 * watch_timeout)
@@ -269,13 +279,15 @@ async def test_one_server_has_lost_etcd(server: FakeApiServer, package: str, wat
 @pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("relist", [False, True])
-async def test_one_server_lacks_the_kind(server: FakeApiServer, initial_list: Any, relist: bool) -> None:
-    """When requests reach only an older server for minutes, no object of an optional kind should count as deleted."""
+async def test_server_without_an_optional_kind_causes_no_deletions(
+    server: FakeApiServer, initial_list: Any, relist: bool
+) -> None:
+    """When requests reach only an API server that lacks an optional kind for minutes, it should report no deletions."""
     deleted: list[KubeObject] = []
     async with (
         FakeApiServer([CLUSTERS]) as older,
         balancer(port_of(server)) as front,
-        following(url_of(front), options=InformerOptions(initial_list=initial_list), optional=True) as informer,
+        synced_informer(url_of(front), options=InformerOptions(initial_list=initial_list), optional=True) as informer,
     ):
         informer.add_handler(on_delete=deleted.append)
         for name in "ab":  # the two spells do not add up
@@ -291,8 +303,8 @@ async def test_one_server_lacks_the_kind(server: FakeApiServer, initial_list: An
     assert (deleted, len(informer.lister)) == ([], 3)
 
 
-async def test_a_new_informer_meets_the_older_server(server: FakeApiServer) -> None:
-    """When the first answer says that the kind is not installed, later ones should come from the other server too."""
+async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiServer) -> None:
+    """When the first of two API servers lacks an optional kind, it should find the kind on the second."""
     async with (
         FakeApiServer([CLUSTERS]) as older,
         balancer(port_of(older), port_of(server)) as front,
@@ -307,8 +319,10 @@ async def test_a_new_informer_meets_the_older_server(server: FakeApiServer) -> N
 
 
 @pytest.mark.parametrize("group", ["example.test", "gateway.networking.k8s.io"])
-async def test_an_uninstall_before_the_first_watch(group: str) -> None:
-    """When a CRD is gone before a watch saw its objects go, they should count as deleted at once, and the role not grow."""
+async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -> None:
+    """When a CRD is deleted and the delete events are missed, it should empty the cache at once, without adding a rule
+    to the generated Role.
+    """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(routes, {"metadata": {"name": "r", "namespace": "a"}})
@@ -334,8 +348,10 @@ async def test_an_uninstall_before_the_first_watch(group: str) -> None:
         ("policy", "apiservices", faults.Pass()),
     ],
 )
-async def test_an_uninstall_without_proof(group: str, plural: str, answer: faults.Fault) -> None:
-    """When nothing proves that a kind is gone for all servers, its objects should count as deleted after ten minutes."""
+async def test_unconfirmed_uninstall_empties_the_cache_after_ten_minutes(
+    group: str, plural: str, answer: faults.Fault
+) -> None:
+    """When it cannot confirm that a kind is gone from all API servers, it should empty the cache after ten minutes."""
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(routes, {"metadata": {"name": "r"}})

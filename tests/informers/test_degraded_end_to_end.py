@@ -1,4 +1,4 @@
-"""The table of the degraded mode over real HTTP: server, client, wrapper, reflector, store and handlers together."""
+"""The degraded mode end to end: from the API server through the quarantine and cache to the handlers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from informer.testing import FakeApiServer, FakeListerWatcher
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, good, obj, short
 
 
-class World:
+class WidgetEditor:
     """One widget and its server."""
 
     def __init__(self, server: FakeApiServer) -> None:
@@ -48,21 +48,21 @@ class World:
     def patch(self, **metadata) -> None:
         self.server.patch(WIDGETS, "a", {"metadata": metadata})
 
-    def again(self, timeout: str) -> None:
+    def recreate(self, timeout: str) -> None:
         self.delete()
         self.create(timeout)
 
 
-Step = Callable[[World], None]
+Step = Callable[[WidgetEditor], None]
 
-# before the handler joins; after it, before the event; the event; what the handler is told; what is in store and quarantine
+# Steps before the handler is added; steps after that; the event; the expected handler calls; the object's final state.
 TABLE: dict[str, tuple[list[Step], list[Step], Step, list[str], str]] = {
     "unknown, bad": ([], [], lambda w: w.create("1"), ["quarantined new"], "bad"),
     "good, bad": ([lambda w: w.create("1m")], [], lambda w: w.bad(), ["quarantined old"], "bad"),
     "good, bad of another life": (
         [lambda w: w.create("1m")],
         [],
-        lambda w: w.again("1"),
+        lambda w: w.recreate("1"),
         ["delete", "quarantined new"],
         "bad",
     ),
@@ -101,22 +101,28 @@ TABLE: dict[str, tuple[list[Step], list[Step], Step, list[str], str]] = {
     "bad, once good, good of another life": (
         [lambda w: w.create("1m")],
         [lambda w: w.bad()],
-        lambda w: w.again("2m"),
+        lambda w: w.recreate("2m"),
         ["delete unknown", "add"],
         "good",
     ),
-    "bad, never good, good of another life": ([lambda w: w.create("1")], [], lambda w: w.again("2m"), ["add"], "good"),
+    "bad, never good, good of another life": (
+        [lambda w: w.create("1")],
+        [],
+        lambda w: w.recreate("2m"),
+        ["add"],
+        "good",
+    ),
     "bad, never good, bad of another life": (
         [lambda w: w.create("1")],
         [],
-        lambda w: w.again("1"),
+        lambda w: w.recreate("1"),
         ["quarantined new"],
         "bad",
     ),
 }
 
 
-def word(change: tuple) -> str:
+def describe_change(change: tuple) -> str:
     match change:
         case ("quarantined", None, _):
             return "quarantined new"
@@ -131,35 +137,35 @@ def word(change: tuple) -> str:
 @pytest.mark.parametrize("mode", ["list", "stream"])
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
-async def test_table(row, by: str, mode):
-    """When an object changes between good, bad and gone, by an event or found out by a relist, a handler should be told as
-    the table says, and cache, quarantine and health agree.
+async def test_validity_transitions_reach_handlers_cache_and_health(row, by: str, mode):
+    """When a watch or relist finds that an object became valid, invalid or deleted, it should call handlers as `TABLE`
+    specifies, and keep the cache, quarantine and health consistent.
     """
-    before, known, event, told, end = row
+    before, known, event, expected, end = row
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
-        world = World(server)
+        editor = WidgetEditor(server)
         for step in before:
-            step(world)
+            step(editor)
         source = DegradedListerWatcher(ApiListerWatcher(client, WIDGETS), checks=[TIMEOUT_CHECK])
         async with SharedInformer(source, options=InformerOptions(initial_list=mode)) as informer:
             await informer.wait_for_sync(timeout=60)
             replay = Replay()
             informer.add_handler(on_change=replay)
             for step in known:
-                step(world)
+                step(editor)
             await asyncio.sleep(1)
             calls = len(replay.calls)
             if by == "watch":
-                event(world)
+                event(editor)
             else:
                 with server.drop_events():
-                    event(world)
+                    event(editor)
                 await informer.relist()
             await asyncio.sleep(1)
-            said = [word(short(change)) for change in replay.calls[calls:]]
+            actual = [describe_change(short(change)) for change in replay.calls[calls:]]
             if by == "relist":  # nobody has seen the last state
-                told = ["delete unknown" if text == "delete" else text for text in told]
-            assert said == told
+                expected = ["delete unknown" if text == "delete" else text for text in expected]
+            assert actual == expected
             assert len(informer.lister) == (end == "good")
             assert [*source.quarantine] == (["default/a"] if end == "bad" else [])
             assert informer.health.quarantined == (end == "bad")
@@ -168,7 +174,7 @@ async def test_table(row, by: str, mode):
                 assert len(server.requests) == (2 if mode == "list" else 1)
 
 
-class Edited:
+class ChurningSource:
     """A source of a thousand widgets that cannot be read, each of which is edited every twenty seconds."""
 
     resource = WIDGETS
@@ -198,19 +204,19 @@ class Edited:
 
 
 @pytest.mark.long
-async def test_many_bad_objects_that_are_edited_all_the_time(caplog: pytest.LogCaptureFixture):
-    """When a thousand bad objects are edited twelve times each, that should cost one LIST and one WATCH in all, and the log
-    name a hundred of them within five minutes and count the others.
+async def test_churn_of_invalid_objects_causes_no_relists_or_log_flood(caplog: pytest.LogCaptureFixture):
+    """When 1,000 invalid objects are each updated twelve times, it should send one LIST and one WATCH, log 100 of the
+    objects by name, and log the total.
     """
-    edited = Edited()
+    edited = ChurningSource()
     source = DegradedListerWatcher(edited, checks=[TIMEOUT_CHECK])
     async with SharedInformer(source) as informer:
         await informer.wait_for_sync(timeout=60)
-        heard: list[object] = []
-        informer.add_handler(on_change=heard.append)
+        changes: list[object] = []
+        informer.add_handler(on_change=changes.append)
         await asyncio.sleep(20 * edited.edits + 1)
         assert edited.calls == ["list", "watch"]
-        assert len(heard) == edited.count  # as initial ones; an edit that fixes nothing is no change
+        assert len(changes) == edited.count  # as initial ones; an edit that fixes nothing is no change
         assert {entry.times_seen for entry in source.quarantine.values()} == {1 + edited.edits}
     named = [record for record in caplog.records if record.levelname == "ERROR" and "timeout" in record.getMessage()]
     assert len(named) == 100
@@ -229,10 +235,10 @@ def broken(obj: KubeObject) -> object:
     ],
     ids=["decode", "check"],
 )
-async def test_a_bug_that_refuses_every_object(
+async def test_readiness_fails_while_all_objects_are_quarantined(
     caplog: pytest.LogCaptureFixture, judges: dict[str, Any], culprit: str
 ) -> None:
-    """When a decoder or a check refuses all objects, it should be named, and readiness fail until one object is good again."""
+    """When a decoder or check rejects all of several objects, it should name it and fail readiness until one is valid."""
     fake = FakeListerWatcher(WIDGETS)
     fake.create("a", {})
     async with SharedInformer(DegradedListerWatcher(fake, **judges)) as informer:
@@ -253,10 +259,8 @@ async def test_a_bug_that_refuses_every_object(
         assert (informer.health.state, readiness(informer)[0]) == ("failing", 503)
 
 
-async def test_a_field_that_no_object_has(caplog: pytest.LogCaptureFixture) -> None:
-    """When a check looks at a field that is in no object, the log should say so once, after the sync; a field that is in one
-    object only, or null there, is not missing.
-    """
+async def test_check_of_a_field_that_no_object_has_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    """When a check names a field that no object has, not even as null, it should log one hint about the spelling."""
     fake = FakeListerWatcher(WIDGETS)
     fake.create("a", {"refresh": "1m", "limits": {"x": "1"}, "old": None})
     fake.create("b", {"refesh": ["refesh"]})
@@ -267,5 +271,5 @@ async def test_a_field_that_no_object_has(caplog: pytest.LogCaptureFixture) -> N
         await informer.wait_for_sync(timeout=5)
         await informer.relist()
         await asyncio.sleep(1)
-    said = [line for line in caplog.messages if "check its spelling" in line]
-    assert [line.split()[7] for line in said] == ["spec.refrsh,", "metadata.nme,"]
+    actual = [line for line in caplog.messages if "check its spelling" in line]
+    assert [line.split()[7] for line in actual] == ["spec.refrsh,", "metadata.nme,"]

@@ -47,7 +47,7 @@ WIDGET_CRD = {
 
 
 @frozen
-class Filter:
+class PassThroughSource:
     """A source of a user's own."""
 
     delegate: ListerWatcher[KubeObject]
@@ -79,7 +79,7 @@ async def client(server: FakeApiServer):
         yield client
 
 
-async def nothing_left(server: FakeApiServer) -> None:
+async def assert_no_leaked_tasks_or_watches(server: FakeApiServer) -> None:
     gc.collect()
     await server.wait_until(lambda: server.open_watches() == 0)
     ours = [task for task in asyncio.all_tasks() if "RequestHandler" not in repr(task.get_coro())]
@@ -90,8 +90,8 @@ def widget(name: str, *, namespace: str = "team-a", labels: dict | None = None, 
     return {"metadata": {"name": name, "namespace": namespace, "labels": labels or {}}, "spec": spec}
 
 
-async def test_one_informer_for_one_thing(server: FakeApiServer, client):
-    """When the same thing is asked for again, in whatever words, it should be the same informer and no more requests."""
+async def test_equivalent_requests_share_one_informer(server: FakeApiServer, client):
+    """When a resource is requested again with equivalent arguments, it should return the same informer and list once."""
     server.create(WIDGETS, widget("a"))
     async with InformerFactory(client) as factory:
         one = factory.informer(WIDGETS)
@@ -105,7 +105,7 @@ async def test_one_informer_for_one_thing(server: FakeApiServer, client):
         assert len(server.lists(WIDGETS)) == 4
         assert names(one.lister.list()) == ["a"]
         assert factory.informer(WIDGETS) is one
-    await nothing_left(server)
+    await assert_no_leaked_tasks_or_watches(server)
 
 
 def as_dict(obj: KubeObject) -> dict:
@@ -122,8 +122,8 @@ def as_dict(obj: KubeObject) -> dict:
         ({"decode": as_dict, "checks": [TIMEOUT_CHECK]}, {}, "different value for decode and checks;"),
     ],
 )
-async def test_another_way_to_judge(client, first: dict, second: dict, difference: str):
-    """When the same thing is asked for with another decode or other checks, the error should name what differs."""
+async def test_conflicting_decode_or_checks_raise_value_error(client, first: dict, second: dict, difference: str):
+    """When an informer is requested again with a different `decode` or `checks`, it should raise and name the argument."""
     async with InformerFactory(client) as factory:
         scope = {"namespace": "team-a", "label_selector": "app=web"}
         factory.informer(WIDGETS, **scope, **first)
@@ -133,15 +133,15 @@ async def test_another_way_to_judge(client, first: dict, second: dict, differenc
         factory.informer(WIDGETS, **second)  # another scope
 
 
-async def test_equal_checks_are_the_same(client):
-    """When checks are made anew but say the same, it should be the same informer."""
+async def test_equal_checks_share_one_informer(client):
+    """When an informer is requested again with equal checks, it should return the same informer."""
     async with InformerFactory(client) as factory:
         one = factory.informer(WIDGETS, checks=[checks.duration("spec.timeout")])
         assert factory.informer(WIDGETS, checks=iter([checks.duration("spec.timeout")])) is one
 
 
-async def test_scope_reaches_the_server(server: FakeApiServer, client):
-    """When namespace and selectors are given, only such objects should be asked for and found."""
+async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiServer, client):
+    """When a namespace and selectors are given, it should request and cache only matching objects."""
     server.create(WIDGETS, widget("a", labels={"app": "web"}))
     server.create(WIDGETS, widget("b"))
     server.create(WIDGETS, widget("c", namespace="team-b", labels={"app": "web"}))
@@ -171,8 +171,10 @@ async def test_scope_reaches_the_server(server: FakeApiServer, client):
         ({"shard": OWN_SHARD, "field_selector": "status.phase=Running"}, None),
     ],
 )
-async def test_selects(client, scope: dict, selected: bool | None):
-    """When something was written, the informer should say whether it will ever hear of it, whatever client wrote it."""
+async def test_selects_reports_whether_an_object_is_in_scope(client, scope: dict, selected: bool | None):
+    """When `selects` gets a dict, client model or KubeObject, it should return whether the informer watches that
+    object, or None if it cannot tell.
+    """
     written = {"metadata": {"name": "a", "namespace": "team-a", "uid": UID, "labels": {"app": "web"}}}
     model = V1Pod(metadata=V1ObjectMeta(name="a", namespace="team-a", uid=UID, labels={"app": "web"}))
     async with InformerFactory(client) as factory:
@@ -183,12 +185,12 @@ async def test_selects(client, scope: dict, selected: bool | None):
             informer.selects("team-a/a")
         if selected and scope.get("shard"):  # an object that was not written yet has no uid
             assert informer.selects({"metadata": {"name": "a"}}) is None
-    async with InformerFactory(client, wrap=Filter) as factory:
+    async with InformerFactory(client, wrap=PassThroughSource) as factory:
         assert factory.informer(PODS).selects(written) is None
 
 
-async def test_before_and_after(client):
-    """When the factory was not entered, or has ended, asking should be refused; and entering it again."""
+async def test_factory_rejects_use_before_start_and_after_stop(client):
+    """When an informer is requested from a factory that is not running, or either is started twice, it should raise."""
     factory = InformerFactory(client)
     with pytest.raises(RuntimeError, match="the factory has not been started"):
         factory.informer(WIDGETS)
@@ -206,8 +208,8 @@ async def test_before_and_after(client):
     gc.collect()
 
 
-async def test_it_lives_as_long_as_the_factory(server: FakeApiServer, client):
-    """When the one who asked for an informer has gone, it should live on for the next."""
+async def test_informer_outlives_the_task_that_requested_it(server: FakeApiServer, client):
+    """When the task that requested an informer ends, it should keep the informer running."""
     async with InformerFactory(client) as factory:
 
         async def ask() -> None:
@@ -219,8 +221,10 @@ async def test_it_lives_as_long_as_the_factory(server: FakeApiServer, client):
         assert names(factory.informer(WIDGETS).lister.list()) == ["a"]
 
 
-async def test_one_bug_ends_all(server: FakeApiServer, client):
-    """When one informer dies of a bug, the body should be cancelled, all others end, and the plain bug be raised."""
+async def test_crash_of_one_informer_stops_the_factory(server: FakeApiServer, client):
+    """When one informer crashes, it should cancel the `async with` block, stop the others and raise the error
+    unwrapped.
+    """
 
     async def broken() -> None:
         raise Bug("died")
@@ -237,18 +241,18 @@ async def test_one_bug_ends_all(server: FakeApiServer, client):
     assert isinstance(await widgets.stopped(), Bug)
     with pytest.raises(RuntimeError):
         factory.informer(CLUSTERS)
-    await nothing_left(server)
+    await assert_no_leaked_tasks_or_watches(server)
 
 
-async def test_own_exceptions_stay_plain(client):
-    """When the body raises, exactly that should come out."""
+async def test_exception_in_the_block_propagates_unwrapped(client):
+    """When the `async with` block raises, it should propagate that exception without an ExceptionGroup."""
     with pytest.raises(LookupError):
         async with InformerFactory(client) as factory:
             factory.informer(WIDGETS)
             raise LookupError
 
 
-async def test_every_laggard_is_named(server: FakeApiServer, client):
+async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, client):
     """When some informers cannot sync, the error should name each with its reason, and none that could."""
     server.faults.add(match("list", WIDGETS), faults.status_answer(503, "Busy", "later"), times=None)
     server.faults.add(match("list", CLUSTERS), faults.NoAnswer(), times=None)
@@ -267,8 +271,8 @@ async def test_every_laggard_is_named(server: FakeApiServer, client):
         assert caught.value.__cause__ is not None
 
 
-async def test_a_refusal_ends_the_wait_early(server: FakeApiServer, client):
-    """When one informer is refused for good, waiting should end with that and not with its timeout."""
+async def test_forbidden_list_fails_wait_for_sync_early(server: FakeApiServer, client):
+    """When an informer's lists keep getting 403, it should raise SyncError long before the timeout."""
     server.forbid(WIDGETS, "list")
     async with InformerFactory(client) as factory:
         factory.informer(WIDGETS)
@@ -277,8 +281,8 @@ async def test_a_refusal_ends_the_wait_early(server: FakeApiServer, client):
         assert asyncio.get_running_loop().time() < 1015
 
 
-async def test_no_hope_for_one_is_no_hope_for_all(server: FakeApiServer, client):
-    """When there is no timeout and one informer is refused for good, waiting should end, though another may still come."""
+async def test_one_forbidden_informer_fails_a_wait_without_timeout(server: FakeApiServer, client):
+    """When one informer keeps getting 403 and another 503, it should fail a wait without a timeout and name both."""
     server.forbid(WIDGETS, "list")
     server.faults.add(match("list", CLUSTERS), faults.Answer(503, "later"), times=None)
     async with InformerFactory(client) as factory:
@@ -292,16 +296,16 @@ async def test_no_hope_for_one_is_no_hope_for_all(server: FakeApiServer, client)
         await factory.wait_for_sync(timeout=600)
 
 
-async def test_nothing_to_wait_for(client):
-    """When no informer was asked for, waiting should return at once."""
+async def test_empty_factory_syncs_at_once(client):
+    """When the factory has no informers, it should return from `wait_for_sync` at once."""
     async with InformerFactory(client) as factory:
         await factory.wait_for_sync()
         await factory.wait_for_sync(timeout=0)
         assert list(factory.quarantined()) == []
 
 
-async def test_quarantined(server: FakeApiServer, client):
-    """When objects of several informers are bad, all should be found in one place, in order."""
+async def test_quarantined_lists_the_entries_of_all_informers_in_order(server: FakeApiServer, client):
+    """When several informers have invalid objects, it should return all of them from `quarantined()`, sorted."""
     for name in ("b", "a", "fine"):
         server.create(WIDGETS, widget(name, timeout="1m" if name == "fine" else "1"))
     server.create(CLUSTERS, {"metadata": {"name": "c"}, "spec": {"timeout": "2"}})
@@ -317,8 +321,8 @@ async def test_quarantined(server: FakeApiServer, client):
         assert not clusters.lister.complete
 
 
-async def test_max_bad(server: FakeApiServer, client):
-    """When more objects are bad than `max_bad` allows, the informers of the factory should not sync, and say why."""
+async def test_exceeding_max_bad_prevents_the_sync(server: FakeApiServer, client):
+    """When more than `max_bad` objects are invalid, it should raise a SyncError that gives their number."""
     for name in ("a", "b"):
         server.create(WIDGETS, widget(name, timeout="1"))
     async with InformerFactory(client, options=InformerOptions(max_bad=1)) as factory:
@@ -327,8 +331,8 @@ async def test_max_bad(server: FakeApiServer, client):
             await factory.wait_for_sync(timeout=60)
 
 
-async def test_wrap_stands_below_the_degraded_mode(server: FakeApiServer, client):
-    """When `wrap` is given, it should get the plain source of every informer, and what it passes on should be judged."""
+async def test_wrap_is_applied_before_validation(server: FakeApiServer, client):
+    """When `wrap` is given, it should pass it each informer's ApiListerWatcher and validate the wrapper's objects."""
     server.create(WIDGETS, widget("a", timeout="1"))
     wrapped = []
 
@@ -350,7 +354,7 @@ async def test_wrap_stands_below_the_degraded_mode(server: FakeApiServer, client
 
 
 async def test_metrics_tell_scopes_apart(client):
-    """When informers differ in scope only, their metrics should not fall together."""
+    """When informers differ only in namespace, it should give their metrics different `informer` labels."""
     registry = CollectorRegistry()
     options = InformerOptions(registry=registry, name="mine")
     async with InformerFactory(client, options=options) as factory:
@@ -365,7 +369,7 @@ async def test_metrics_tell_scopes_apart(client):
 async def test_errors_logs_and_probes_tell_scopes_apart(
     server: FakeApiServer, client, stream: bool, caplog: pytest.LogCaptureFixture
 ):
-    """When informers differ in scope only, every text about one of them should say which one."""
+    """When informers differ only in namespace or selectors, it should name those in errors, logs, probes and reprs."""
     server.faults.add(match("list"), faults.status_answer(500, "InternalError", "no"), times=None)
     server.faults.add(match("watch"), faults.status_answer(500, "InternalError", "no"), times=None)
     options = InformerOptions(initial_list="stream" if stream else "list")
@@ -402,8 +406,8 @@ async def test_errors_logs_and_probes_tell_scopes_apart(
     assert repr(informers[1]) == f"SharedInformer({own[1]}, stopped)"
 
 
-async def test_waiting_after_the_end(server: FakeApiServer, client):
-    """When the factory ends before the sync, who waits should hear that it has ended."""
+async def test_stopping_the_factory_fails_a_pending_wait_for_sync(server: FakeApiServer, client):
+    """When the factory stops before it has synced, it should raise InformerError from a pending `wait_for_sync`."""
     server.forbid(WIDGETS, "list")
     async with InformerFactory(client) as factory:
         factory.informer(WIDGETS)
@@ -416,8 +420,8 @@ async def test_waiting_after_the_end(server: FakeApiServer, client):
 @pytest.mark.parametrize(
     "check", [checks.duration("spec.drainTimeout"), checks.schema(WIDGET_CRD)], ids=["field", "schema"]
 )
-async def test_checks_that_could_find_nothing(check: Any) -> None:
-    """When only metadata is asked for, checks of anything else should be refused: they would find every object good."""
+async def test_metadata_only_rejects_checks_of_other_fields(check: Any) -> None:
+    """When `metadata_only` is set, it should reject checks of other fields, because they would always pass."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(ValueError, match="cannot be used with metadata_only=True"):
             factory.informer(WIDGETS, checks=[check], metadata_only=True)
@@ -426,8 +430,10 @@ async def test_checks_that_could_find_nothing(check: Any) -> None:
         factory.informer(WIDGETS, checks=[checks.quantity("metadata.generation")], metadata_only=True)
 
 
-async def test_what_is_kept_of_objects() -> None:
-    """When managed fields are not wanted, or nothing but metadata, the informer should be another one, and say so."""
+async def test_managed_fields_and_metadata_only_trim_objects() -> None:
+    """When `managed_fields=False` or `metadata_only=True` is given, it should drop managedFields or request
+    PartialObjectMetadata, and reject conflicting settings for one informer.
+    """
     managed = [{"manager": "a", "fieldsV1": {}}]
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(WIDGETS, {"metadata": {"name": "a", "managedFields": managed}, "spec": {"x": 1}})
@@ -456,10 +462,12 @@ async def test_what_is_kept_of_objects() -> None:
     ],
     ids=" ".join,
 )
-async def test_shards(server: FakeApiServer, settings: dict[str, Any]):
-    """When replicas ask for a shard each, every object should be with one of them through its whole life, bad ones too."""
+async def test_each_object_belongs_to_exactly_one_shard(server: FakeApiServer, settings: dict[str, Any]):
+    """When each replica watches one shard, it should keep every object, valid or not, in one replica until its
+    deletion.
+    """
     keys = {f"{namespace}/w{number}" for namespace in ("team-a", "team-b") for number in range(10)}
-    heard: list[Counter[str]] = []
+    change_counts: list[Counter[str]] = []
 
     def create(key: str) -> None:
         namespace, name = key.split("/")
@@ -471,7 +479,7 @@ async def test_shards(server: FakeApiServer, settings: dict[str, Any]):
         assert factory.informer(WIDGETS, shard=Shard(index, 3), **settings) is informer
         assert (informer.shard, f"shard={index}/3" in informer.name) == (Shard(index, 3), True)
         await informer.wait_for_sync(timeout=10)
-        heard.append(counts := Counter())
+        change_counts.append(counts := Counter())
         informer.add_handler(on_change=lambda change: counts.update([type(change).__name__]))
         return informer
 
@@ -491,11 +499,11 @@ async def test_shards(server: FakeApiServer, settings: dict[str, Any]):
             server.delete(WIDGETS, key.partition("/")[2], namespace=key.partition("/")[0])
         await asyncio.sleep(1)
         assert [one.size for one in informers] == [0, 0, 0]
-        assert sum(heard, Counter())["Removed"] == len(keys) - len(bad)
+        assert sum(change_counts, Counter())["Removed"] == len(keys) - len(bad)
 
 
-async def test_no_shard(client):
-    """When something else stands where a shard should, the error should say what to write."""
+async def test_tuple_as_shard_raises_type_error(client):
+    """When `shard` is a tuple, it should raise a TypeError that suggests `Shard(...)`."""
     async with InformerFactory(client) as factory:
         with pytest.raises(TypeError, match=r"write shard=Shard\(0, 3\)"):
             factory.informer(WIDGETS, shard=(0, 3))  # type: ignore[call-overload]
@@ -513,8 +521,10 @@ async def handle_a_failure_of_a_task_group() -> None:
 
 
 @pytest.mark.parametrize("moment", ["before", "inside"])
-async def test_after_a_failure_of_the_programs_task_group(moment: str) -> None:
-    """When the program has handled a failure of its own TaskGroup, which old Pythons count as a cancellation, it should go on."""
+async def test_handled_task_group_failure_does_not_stop_the_factory(moment: str) -> None:
+    """When the caller has handled a TaskGroup failure, which older Pythons count as a cancellation, it should keep
+    running.
+    """
 
     async def program() -> None:
         if moment == "before":
@@ -536,8 +546,8 @@ class Anything:
 
 
 @pytest.mark.parametrize("way", ["text", "list", "model", "optional", "wrap", "no factory"])
-async def test_complete_in_another_namespace(way: str) -> None:
-    """When it follows one namespace, in whatever way, it should not call another one complete."""
+async def test_complete_read_of_an_unwatched_namespace_raises(way: str) -> None:
+    """When an unwatched namespace is listed with `require_complete`, it should raise NotFollowedError."""
     wrap: Any = (
         (lambda source: SimpleNamespace(resource=WIDGETS, list=source.list, watch=source.watch))
         if way == "wrap"

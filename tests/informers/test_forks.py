@@ -23,12 +23,12 @@ async def start():
 def report():
     print(pods.health.state, len(pods.lister), pods.health.last_error)
 """
-LEFT_BEHIND = (
+STOPPED_IN_CHILD = (
     "stopped 1 this process was forked after the informer had started, and the informer runs only in the parent process"
 )
 
 
-def test_fork_of_a_running_loop():
+def test_forked_child_reports_stopped_and_serves_reads():
     """When a process with a running informer forks, it should report `stopped` in the child, and still serve reads."""
     source = """
 async def main():
@@ -43,10 +43,10 @@ async def main():
 asyncio.run(main())
 """
     with program(START + source) as process:
-        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 1 None"]
+        assert process.stdout.read().splitlines() == [STOPPED_IN_CHILD, "live 1 None"]
 
 
-def test_loop_that_resumes_in_the_child():
+def test_informer_is_live_once_the_child_resumes_the_loop():
     """When a daemon forks while its loop is paused, it should report `live` once the child runs that loop."""
     source = """
 async def work():
@@ -65,4 +65,4 @@ else:
 os._exit(0)
 """
     with program(START + source) as process:
-        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 2 None", "live 2 None"]
+        assert process.stdout.read().splitlines() == [STOPPED_IN_CHILD, "live 2 None", "live 2 None"]

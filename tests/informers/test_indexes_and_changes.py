@@ -24,12 +24,12 @@ from informer import (
 )
 from informer.core._aio import TimeSlice
 from informer.testing import FakeApiServer
-from tests.informers.failing import HOUR, Bug, bug_at, nothing_left
+from tests.informers.failing import HOUR, Bug, assert_no_leaked_tasks, crash_after
 from tests.support import WIDGETS, Replay, by_spec, gone, good, names, obj, short, source
 
 
-async def test_index():
-    """When an index is added before the start or while running, it should be complete; its function must be plain."""
+async def test_index_added_before_or_after_start_covers_all_objects():
+    """When an index is added before or after the start, it should index all objects, and reject a coroutine function."""
     fake = source()
     fake.create("a", {"tags": ["x"]})
     informer = SharedInformer(fake)
@@ -51,36 +51,36 @@ async def test_index():
 
 
 @pytest.mark.parametrize("when", ["before the start", "before the sync", "late"])
-async def test_changes(when: str):
-    """When changes are iterated, every object should come first as initial, then each change, and then the end."""
+async def test_changes_yields_existing_objects_then_events_until_stop(when: str):
+    """When `changes()` is iterated, it should yield the existing objects, then each change, and end with the informer."""
     fake = source("a")
     informer = SharedInformer(fake)
-    told: list = []
+    received: list = []
 
-    async def follow() -> None:
+    async def consume() -> None:
         async with informer.changes() as changes:
-            told.extend([short(change)[:2] + short(change)[3:] async for change in changes])
+            received.extend([short(change)[:2] + short(change)[3:] async for change in changes])
 
-    task = asyncio.create_task(follow())
+    task = asyncio.create_task(consume())
     if when == "before the start":
         await asyncio.sleep(1)
     async with informer:
         if when == "late":
             task.cancel()
             await informer.wait_for_sync(timeout=10)
-            task = asyncio.create_task(follow())
+            task = asyncio.create_task(consume())
         await informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
         fake.create("b")
         fake.delete("b")
         await asyncio.sleep(1)
     await task
-    assert [word for word, *_ in told] == ["add", "add", "delete"]
-    nothing_left()
+    assert [word for word, *_ in received] == ["add", "add", "delete"]
+    assert_no_leaked_tasks()
 
 
-async def test_initial_flag_of_changes():
-    """When objects were there at the beginning, their adds should be flagged, and later ones not."""
+async def test_only_adds_of_existing_objects_are_marked_initial():
+    """When `changes()` yields adds, it should set `initial` only for objects that were already cached."""
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -91,17 +91,17 @@ async def test_initial_flag_of_changes():
             assert (first.initial, second.initial) == (True, False)
 
 
-async def test_changes_and_a_bug():
-    """When a bug ends the informer, who iterates in another task should get an InformerError with the cause."""
+async def test_changes_raises_when_the_informer_crashes():
+    """When the informer crashes, it should raise an InformerError with that cause in a task that iterates `changes()`."""
     informer = SharedInformer(source("a"))
-    bug_at(informer, 10)
+    crash_after(informer, 10)
 
-    async def follow() -> None:
+    async def consume() -> None:
         async with informer.changes() as changes:
             async for _ in changes:
                 pass
 
-    task = asyncio.create_task(follow())
+    task = asyncio.create_task(consume())
     with pytest.raises(Bug):
         async with informer:
             await asyncio.sleep(HOUR)
@@ -111,11 +111,11 @@ async def test_changes_and_a_bug():
     with pytest.raises(InformerError, match="ended"):
         async with informer.changes():
             pass
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_leaving_changes_early():
-    """When iterating stops early, nothing should be left: no queue that grows, no generator, no one who waits."""
+async def test_leaving_changes_early_releases_its_queue_and_reader():
+    """When the `changes()` block is exited early, it should remove its queue and end any pending iteration."""
     fake = source("a", "b")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -133,21 +133,21 @@ async def test_leaving_changes_early():
         assert await waiting is None
 
 
-async def test_changes_with_a_timeout():
-    """When a reader waits for each change with a timeout, one that passes should lose no change and not look like the end."""
-    fake, told = source("a"), []
+async def test_timeout_while_reading_changes_loses_nothing():
+    """When a wait for the next change times out, it should neither lose a change nor end the iteration."""
+    fake, received = source("a"), []
     async with SharedInformer(fake) as informer, informer.changes() as changes:
         for number in range(5):
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(1):
                     while True:
-                        told.append((await anext(changes)).object.name)
+                        received.append((await anext(changes)).object.name)
             fake.create(f"b{number}")
-        assert told == ["a", "b0", "b1", "b2", "b3"]
+        assert received == ["a", "b0", "b1", "b2", "b3"]
 
 
-async def test_two_readers_of_one_iterator():
-    """When two tasks wait for the next change of one iterator, the second should be refused, and the first get it."""
+async def test_second_concurrent_reader_of_an_iterator_is_rejected():
+    """When two tasks wait on one iterator, it should raise in the second and deliver the change to the first."""
     fake = source("a")
     async with SharedInformer(fake) as informer, informer.changes() as changes:
         await anext(changes)
@@ -159,8 +159,8 @@ async def test_two_readers_of_one_iterator():
         assert (await first).object.name == "b"
 
 
-async def test_a_slow_reader_of_changes():
-    """When a reader of changes is slow, its backlog should be merged by key and it should stay in step."""
+async def test_backlog_of_a_slow_reader_is_merged_by_key():
+    """When a reader of `changes()` is slow, it should merge the backlog by key and still deliver the latest state."""
     fake = source("a")
     replay = Replay()
     async with SharedInformer(fake, options=InformerOptions(max_backlog=3)) as informer:
@@ -177,7 +177,7 @@ async def test_a_slow_reader_of_changes():
         assert len(replay.calls) <= 4
 
 
-class Large:
+class LargeSource:
     """A source of 50,000 objects, and of the changes that a test puts into `changes`."""
 
     resource = WIDGETS
@@ -199,11 +199,11 @@ class Large:
         yield changes()
 
 
-async def test_an_index_on_a_large_cache():
-    """When an index is added to a cache of 50,000 objects, the loop should go on; until it is built, reading it should say so, and
-    whatever changes meanwhile be in it.
+async def test_indexing_a_large_cache_does_not_block_the_loop():
+    """When an index is added to 50,000 objects, it should yield to the event loop, raise NotSyncedError on reads until
+    the index is built, and include concurrent changes.
     """
-    large = Large()
+    large = LargeSource()
     async with SharedInformer(large) as informer:
         await informer.wait_for_sync(timeout=60)
         calls, turns = [0], [0]
@@ -234,7 +234,9 @@ async def test_an_index_on_a_large_cache():
 
 
 @pytest.mark.parametrize("namespace", [None, ["team-a"]], ids=["one scope", "several namespaces"])
-async def test_stop_while_an_index_is_built(namespace: list[str] | None, monkeypatch: pytest.MonkeyPatch):
+async def test_stop_while_an_index_is_built_fails_wait_for_sync(
+    namespace: list[str] | None, monkeypatch: pytest.MonkeyPatch
+):
     """When the informer stops before an index is built, `wait_for_sync` should fail, since the index stays unreadable."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for number in range(200):

@@ -1,4 +1,4 @@
-"""Informers and factories in a host with a start and a stop of its own."""
+"""Running informers and factories with `start()` and `stop()` instead of `async with`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def broken() -> None:
     raise Bug("died")
 
 
-def breaks(informer: SharedInformer[KubeObject]) -> None:
+def crash_at_next_resync(informer: SharedInformer[KubeObject]) -> None:
     """The informer dies at its next resync."""
     informer.scopes[""].cache.resync = broken  # type: ignore[method-assign]
 
@@ -43,7 +43,7 @@ async def server() -> AsyncIterator[FakeApiServer]:
 
 @pytest.fixture(params=["informer", "factory"])
 async def host(request: pytest.FixtureRequest, server: FakeApiServer) -> AsyncIterator[Callable[..., Any]]:
-    """Makes what is started and stopped, with a function for its informer."""
+    """Yield a function that returns an unstarted informer or factory, and a getter for its informer."""
     async with server.api_client() as client:
 
         def make(on_failure: Callable[[BaseException], object] | None = None) -> tuple[Any, Callable[[], Any]]:
@@ -56,7 +56,7 @@ async def host(request: pytest.FixtureRequest, server: FakeApiServer) -> AsyncIt
         yield make
 
 
-def nothing_left() -> None:
+def assert_no_leaked_tasks() -> None:
     names = {task.get_name() for task in asyncio.all_tasks()}
     assert not [name for name in names if "informer" in name or "handler" in name]
 
@@ -69,8 +69,8 @@ async def in_a_task(call: Awaitable[Any]) -> Any:
 
 
 @pytest.mark.long
-async def test_start_and_stop_from_any_tasks(host) -> None:
-    """When start, stop and the use between them come from different tasks, nobody should be cancelled, and nothing be left."""
+async def test_start_and_stop_work_from_different_tasks(host) -> None:
+    """When different tasks start, use and stop an informer or factory, it should cancel none of them and leak no task."""
     host, informer_of = host()
     await host.stop()  # a host cleans up, whether it came to the start or not
     await in_a_task(host.start())
@@ -86,21 +86,21 @@ async def test_start_and_stop_from_any_tasks(host) -> None:
     assert asyncio.get_running_loop().time() - begun < 1
     assert await waiting is None
     assert informer.health.state == "stopped"
-    nothing_left()
+    assert_no_leaked_tasks()
     with pytest.raises(RuntimeError, match="already started"):
         await host.start()
 
 
 @pytest.mark.parametrize("form", ["plain", "coroutine function", "one that raises", "none"])
-async def test_a_bug_is_reported(host, form: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a bug ends an informer, `on_failure` should be called with it once everything has ended, `stopped()` return it, and
-    no task of the host be cancelled.
+async def test_crash_is_reported_by_on_failure_and_stopped(host, form: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When an informer crashes, it should stop, pass the error to `on_failure`, return it from `stopped()`, and not
+    cancel the caller.
     """
-    told: list[BaseException] = []
+    failures: list[BaseException] = []
 
     def plain(error: BaseException) -> None:
         assert informer.health.state == "stopped"
-        told.append(error)
+        failures.append(error)
         if form == "one that raises":
             raise LookupError("a bug in the callback")
 
@@ -111,33 +111,33 @@ async def test_a_bug_is_reported(host, form: str, caplog: pytest.LogCaptureFixtu
     host, informer_of = host(None if form == "none" else later if form == "coroutine function" else plain)
     await host.start()
     informer = informer_of()
-    breaks(informer)
+    crash_at_next_resync(informer)
     cause = await host.stopped()
     await asyncio.sleep(1)
     assert isinstance(cause, Bug)
-    assert told == ([] if form == "none" else [cause])
+    assert failures == ([] if form == "none" else [cause])
     assert ("on_failure failed" in caplog.text) == (form == "one that raises")
     await host.stop()
     task = asyncio.current_task()
     assert task is not None
     assert task.cancelling() == 0
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_stop_from_a_handler(host) -> None:
-    """When a handler stops the host, from its call, everything should end."""
+async def test_handler_can_call_stop(host) -> None:
+    """When a handler calls `stop()` on its informer or factory, it should stop without a deadlock or a leaked task."""
     host, informer_of = host()
     await host.start()
     informer_of().add_handler(on_add=lambda _: host.stop())
     async with asyncio.timeout(10):
         assert await host.stopped() is None
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_a_program_that_ends_without_a_stop(host, caplog: pytest.LogCaptureFixture) -> None:
-    """When all tasks are cancelled, as at the end of `asyncio.run`, that should be no failure."""
-    told: list[BaseException] = []
-    host, informer_of = host(told.append)
+async def test_cancelling_all_tasks_is_not_a_failure(host, caplog: pytest.LogCaptureFixture) -> None:
+    """When all tasks are cancelled, as at the end of `asyncio.run`, it should not report a failure."""
+    failures: list[BaseException] = []
+    host, informer_of = host(failures.append)
     await host.start()
     informer = informer_of()
     await informer.wait_for_sync(timeout=10)
@@ -145,38 +145,38 @@ async def test_a_program_that_ends_without_a_stop(host, caplog: pytest.LogCaptur
     for task in ours:
         task.cancel()
     await asyncio.wait(ours)
-    assert told == []
+    assert failures == []
     assert await informer.stopped() is None
     assert not [record for record in caplog.records if record.levelno > logging.INFO]
 
 
-async def test_a_host_that_is_cancelled_in_its_start(host) -> None:
-    """When the start is cancelled in the middle, nothing should go on."""
+async def test_cancelled_start_leaves_nothing_running(host) -> None:
+    """When `start()` is cancelled midway, it should leave no task running."""
     host, _ = host()
     starting = asyncio.create_task(host.start())
     await asyncio.sleep(0)
     starting.cancel()
     await asyncio.wait([starting])
     await asyncio.sleep(1)
-    nothing_left()
+    assert_no_leaked_tasks()
     await host.stop()
     async with asyncio.timeout(1):
         assert await host.stopped() is None
 
 
-async def test_a_stop_in_the_middle_of_a_start(host) -> None:
-    """When another task stops the host while it starts, both should return, and it have ended."""
+async def test_stop_during_start_stops_cleanly(host) -> None:
+    """When `stop()` is called during `start()`, it should return from both and leave no task running."""
     host, _ = host()
     starting = asyncio.create_task(host.start())
     await asyncio.sleep(0)
     await host.stop()
     await starting
     assert await host.stopped() is None
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_the_informer_of_a_factory_is_not_stopped_alone(server: FakeApiServer) -> None:
-    """When one informer of a factory is stopped, it should be refused: half a cache is not a mode."""
+async def test_informer_of_a_factory_cannot_be_stopped_directly(server: FakeApiServer) -> None:
+    """When `stop()` or `start()` is called on a factory's informer, it should raise RuntimeError."""
     async with server.api_client() as client, InformerFactory(client) as factory:
         informer = factory.informer(WIDGETS)
         with pytest.raises(RuntimeError, match="belongs to a factory and cannot be stopped directly; stop the factory"):
@@ -185,16 +185,16 @@ async def test_the_informer_of_a_factory_is_not_stopped_alone(server: FakeApiSer
             await informer.start()
 
 
-async def test_the_body_of_a_with_is_not_stopped() -> None:
-    """When an informer has a body, `stop()` should say so instead of doing nothing."""
+async def test_stop_inside_async_with_raises() -> None:
+    """When `stop()` is called inside `async with`, it should raise an error that says to exit the block."""
     async with SharedInformer(source("a")) as informer:
         with pytest.raises(RuntimeError, match="exit the `async with` block"):
             await informer.stop()
     await informer.stop()
 
 
-async def test_an_open_client_keeps_no_cache(server: FakeApiServer) -> None:
-    """When a factory is left, and its client keeps a connection that a watch has opened, the cached objects should be freed."""
+async def test_open_client_does_not_retain_a_stopped_cache(server: FakeApiServer) -> None:
+    """When a factory stops and its client keeps a pooled connection, it should free the cached objects."""
 
     class Value:
         pass

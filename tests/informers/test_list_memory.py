@@ -1,4 +1,4 @@
-"""A list holds no more than the cache keeps of it, and sources that know only pages still see all items."""
+"""List responses are streamed to bound memory, while wrappers of `list()` still get whole pages."""
 
 from __future__ import annotations
 
@@ -55,8 +55,10 @@ async def api() -> AsyncIterator[ApiClient]:
         pytest.param({"metadata_only": True}, SIZE, id="metadata_only"),
     ],
 )
-async def test_the_peak_is_what_stays(api: ApiClient, options: dict[str, Any], kept: int) -> None:
-    """When a large answer is listed, and listed again, memory should peak a few megabytes above what is kept."""
+async def test_peak_memory_of_a_list_stays_near_the_cache_size(
+    api: ApiClient, options: dict[str, Any], kept: int
+) -> None:
+    """When a large list response is read twice, it should use at most a few megabytes more than the cache retains."""
     tracemalloc.start()
     try:
         async with InformerFactory(api) as factory:
@@ -92,7 +94,7 @@ class Subclass(ApiListerWatcher):
 
 @pytest.mark.parametrize("subclass", [False, True])
 async def test_wrappers_get_whole_pages(subclass: bool) -> None:
-    """When a wrapper filters pages and passes on whatever else it is asked, no item should get past it."""
+    """When a proxy or subclass filters the pages of `list()`, it should let no item bypass that filter."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for name in "ab":
             server.create(WIDGETS, {"metadata": {"name": name}})
@@ -102,8 +104,8 @@ async def test_wrappers_get_whole_pages(subclass: bool) -> None:
             assert [*informer.lister.list()] == ["a"]
 
 
-async def test_half_an_answer_reaches_no_cache() -> None:
-    """When an answer breaks off after some objects were decoded, the cache should have none of them."""
+async def test_truncated_list_response_adds_nothing_to_the_cache() -> None:
+    """When a list response is truncated after some objects were decoded, it should cache none of them."""
     torn = json.dumps({"items": [{"metadata": {"name": name, "namespace": "a"}} for name in "xyz"]})[:-5]
     decoded: list[str] = []
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -114,8 +116,8 @@ async def test_half_an_answer_reaches_no_cache() -> None:
         assert (decoded, [*informer.lister.list()]) == (["x", "y", "a"], ["a"])
 
 
-async def test_errors_of_on_item_are_the_callers(api: ApiClient) -> None:
-    """When `on_item` raises what a connection might, it should not be taken for the server's failure."""
+async def test_error_of_on_item_propagates_unchanged(api: ApiClient) -> None:
+    """When `on_item` raises TimeoutError, it should propagate that error instead of reporting a connection failure."""
 
     def fail(_: object) -> None:
         raise TimeoutError("mine")

@@ -55,19 +55,19 @@ async def delays(options, errors, verb="list"):
     ],
     ids=["1", "2.5", "10", "default", "60"],
 )
-async def test_delays(jitter, options, expected, verb):
+async def test_delay_doubles_up_to_max_backoff(jitter, options, expected, verb):
     """When requests keep failing, it should double the delay up to max_backoff, and the rate limit should add none."""
     jitter(0.0)
     assert await delays(options, [UNAVAILABLE] * len(expected), verb) == pytest.approx(expected)
 
 
-async def test_jitter(jitter):
+async def test_jitter_is_added_at_max_backoff(jitter):
     """When the delay has reached max_backoff, it should still add jitter, so that informers do not retry together."""
     jitter(0.5)
     assert await delays(InformerOptions(max_backoff=1), [UNAVAILABLE] * 3) == pytest.approx([1.2, 1.5, 1.5])
 
 
-async def test_retry_after(jitter):
+async def test_retry_after_overrides_max_backoff(jitter):
     """When the server asks for a longer delay than max_backoff, it should wait that long."""
     jitter(0.0)
     errors = [ApiError("slow down", status=429, retry_after=20), UNAVAILABLE]
@@ -75,7 +75,7 @@ async def test_retry_after(jitter):
 
 
 @pytest.mark.parametrize(("max_backoff", "period"), [(1, 1), (5, 5), (6, 6), (30, 6), (60, 6)])
-async def test_rate_limit(max_backoff, period):
+async def test_max_backoff_caps_the_rate_limit_interval(max_backoff, period):
     """When requests follow each other without a failure, it should send one every 6 s, or every max_backoff if less."""
     source = FakeListerWatcher(WIDGETS)
     async with SharedInformer(source, options=InformerOptions(max_backoff=max_backoff)) as informer:
@@ -86,13 +86,13 @@ async def test_rate_limit(max_backoff, period):
 
 
 @pytest.mark.parametrize("wrong", [0, -1, 0.5, math.inf, math.nan, None, "1"])
-def test_invalid(wrong):
+def test_invalid_max_backoff_raises_value_error(wrong):
     """When max_backoff is not a finite number of at least 1, it should raise ValueError."""
     with pytest.raises(ValueError, match="max_backoff must be a finite number of seconds and at least 1, not "):
         InformerOptions(max_backoff=wrong)
 
 
-def test_released_pickle():
+def test_older_pickle_gets_the_default_max_backoff():
     """When options were pickled without max_backoff, they should have its default, and no other unknown attribute."""
     loaded = pickle.loads(RELEASED_PICKLE)
     assert loaded == evolve(loaded) == pickle.loads(pickle.dumps(loaded)) == InformerOptions(name="shop")
@@ -100,7 +100,7 @@ def test_released_pickle():
         _ = loaded.backoff
 
 
-def test_released_pickle_of_a_subclass():
+def test_older_pickle_of_a_subclass_gets_the_default_max_backoff():
     """When an attrs subclass restores a state without max_backoff, it should have the default too."""
 
     @frozen
@@ -114,8 +114,8 @@ def test_released_pickle_of_a_subclass():
     assert loaded == TeamOptions("shop")
 
 
-def test_a_mixin_with_getattr():
-    """When a subclass has a mixin that computes attributes, that mixin should still be asked."""
+def test_getattr_of_a_mixin_is_still_called():
+    """When a subclass of InformerOptions has a mixin with `__getattr__`, it should still call that method."""
 
     class Regional:
         def __getattr__(self, name):

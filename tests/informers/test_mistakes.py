@@ -1,4 +1,4 @@
-"""What somebody new gets wrong, by habit from other libraries, should be said at once and with what to write instead."""
+"""Common mistakes in calls are rejected at once, with a message that shows the fix."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support import CLUSTERS, PODS
 
 TIMEOUT = checks.duration("spec.timeout")
 
-ASKED = {
+WRONG_CALLS = {
     "a name": (
         lambda factory: factory.informer("pods.v1"),
         r"must be a Resource, not 'pods.v1'; .* use Resource.parse\(",
@@ -42,31 +42,31 @@ ASKED = {
 }
 
 
-@pytest.mark.parametrize("mistake", ASKED)
-async def test_asking_a_factory(mistake: str) -> None:
-    """When a factory is asked in another library's way, it should say how it is asked."""
-    ask, said = ASKED[mistake]
+@pytest.mark.parametrize("mistake", WRONG_CALLS)
+async def test_wrong_argument_types_of_informer_show_the_correct_form(mistake: str) -> None:
+    """When `factory.informer()` gets an argument of the wrong type, it should raise a TypeError that shows the fix."""
+    call, message = WRONG_CALLS[mistake]
     async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
-        with pytest.raises(TypeError, match=said):
-            ask(factory)
+        with pytest.raises(TypeError, match=message):
+            call(factory)
 
 
 @pytest.mark.parametrize("pattern", ["def*", "default,shop", "!shop"])
-async def test_a_pattern_of_namespaces(pattern: str) -> None:
-    """When a namespace is a pattern, as in kopf, no source should take it: it would be complete with no objects."""
+async def test_namespace_pattern_is_rejected(pattern: str) -> None:
+    """When the namespace is a pattern, as kopf allows, it should raise ValueError instead of syncing an empty cache."""
     async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
-        for ask in (
+        for call in (
             lambda: factory.informer(PODS, namespace=pattern),
             lambda: ApiListerWatcher(api, PODS, namespace=pattern),
             lambda: FakeListerWatcher(PODS, namespace=pattern),
         ):
             with pytest.raises(ValueError, match=r"not a valid namespace name .* patterns.*docs/howto/namespaces\.md"):
-                ask()
+                call()
         assert server.requests == []
 
 
-async def test_the_long_form() -> None:
-    """When a source or a wrapper is made by hand, the same mistakes should get the same answers."""
+async def test_sources_reject_wrong_argument_types_like_the_factory() -> None:
+    """When a source is constructed directly with a wrong argument type, it should raise the factory's TypeError."""
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         with pytest.raises(TypeError, match=r"Resource.parse\("):
             ApiListerWatcher(api, "pods.v1")  # type: ignore[arg-type]  # the mistake
@@ -75,14 +75,14 @@ async def test_the_long_form() -> None:
 
 
 @pytest.mark.parametrize("path", ["$", "$.spec.timeout", '$["spec"]', ".spec.timeout"])
-def test_json_path(path: str) -> None:
-    """When a path is written as JSONPath, it should be refused: a field called `$` would find nothing, and all be good."""
+def test_jsonpath_is_rejected_as_a_field_path(path: str) -> None:
+    """When a check's field path is written as JSONPath, it should raise ValueError instead of passing every object."""
     with pytest.raises(ValueError, match="is not a valid field path; use a path such as spec.drainTimeout"):
         checks.duration(path)
 
 
-def test_a_dollar_further_on() -> None:
-    """When a field's own name begins with `$`, as `$ref` does, it should be found."""
+def test_nested_field_name_may_start_with_a_dollar() -> None:
+    """When a nested field's name begins with `$`, as `$ref` does, it should accept the field path."""
     assert checks.duration("spec.$ref").path == "spec.$ref"
 
 
@@ -92,7 +92,7 @@ def nothing() -> None: ...
 async def three(one: Any, two: Any, more: Any) -> None: ...
 
 
-FITTING: dict[str, Callable[..., Any]] = {
+VALID_HANDLERS: dict[str, Callable[..., Any]] = {
     "on_add": lambda obj: None,
     "on_update": lambda old, new, more=1: None,
     "on_delete": [].append,
@@ -101,18 +101,18 @@ FITTING: dict[str, Callable[..., Any]] = {
 }
 
 
-@pytest.mark.parametrize("what", FITTING)
+@pytest.mark.parametrize("what", VALID_HANDLERS)
 @pytest.mark.parametrize("function", [only_keywords, nothing, three])
-async def test_handler_that_cannot_be_called(what: str, function: Callable[..., Any]) -> None:
-    """When a function cannot take what a handler is called with, it should be refused before the first change."""
+async def test_handler_with_a_wrong_signature_is_rejected(what: str, function: Callable[..., Any]) -> None:
+    """When a handler cannot accept the arguments it would get, it should raise TypeError from `add_handler`."""
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
-        informer.add_handler(**{what: FITTING[what]})  # type: ignore[arg-type]  # one of five
+        informer.add_handler(**{what: VALID_HANDLERS[what]})  # type: ignore[arg-type]  # one of five
         with pytest.raises(TypeError, match=rf"{what} must accept \d positional argument.* but its signature is"):
             informer.add_handler(**{what: function})  # type: ignore[arg-type]  # the mistake
 
 
-async def test_a_handler_that_is_no_function() -> None:
-    """When the result of a call is passed as a handler, it should be refused before the first change."""
+async def test_non_callable_handler_is_rejected() -> None:
+    """When the result of a call is passed as a handler, it should raise TypeError from `add_handler`."""
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(
             TypeError, match=r"on_add must be a function, not int; if you wrote a call .* pass f without"
@@ -120,8 +120,8 @@ async def test_a_handler_that_is_no_function() -> None:
             informer.add_handler(on_add=len("pod"))  # type: ignore[arg-type]  # the mistake
 
 
-async def test_callbacks_that_cannot_be_called() -> None:
-    """When a callback for trouble cannot be called, it should be refused at once: the trouble may come much later."""
+async def test_unusable_failure_callbacks_are_rejected_at_construction() -> None:
+    """When `on_unhealthy` or `on_failure` is not a function of one argument, it should raise TypeError at once."""
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         for make in (
             lambda function: InformerOptions(on_unhealthy=function),
@@ -134,8 +134,8 @@ async def test_callbacks_that_cannot_be_called() -> None:
                 make(nothing)
 
 
-async def test_a_wrap_that_returns_no_source() -> None:
-    """When `wrap` forgets to return its wrapper, or that has no resource, the error should say so."""
+async def test_wrap_that_returns_no_lister_watcher_is_rejected() -> None:
+    """When `wrap` returns None or another object that is not a ListerWatcher, it should raise TypeError."""
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         for wrap in (lambda _: None, lambda _: object()):
             async with InformerFactory(api, wrap=wrap) as factory:  # type: ignore[arg-type]  # the mistake
@@ -145,8 +145,8 @@ async def test_a_wrap_that_returns_no_source() -> None:
                     factory.informer(PODS)
 
 
-async def test_reading_by_labels_as_a_dict() -> None:
-    """When a lister gets labels as a dict, it should say how they are written."""
+async def test_lister_rejects_a_dict_as_label_selector() -> None:
+    """When a lister gets a dict as `label_selector`, it should raise a TypeError that shows the equivalent string."""
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         await informer.wait_for_sync(timeout=1)
         for read in (informer.lister.list, informer.lister.withheld):
@@ -156,15 +156,15 @@ async def test_reading_by_labels_as_a_dict() -> None:
                 read(label_selector={"app": "web"})  # type: ignore[arg-type]  # the mistake
 
 
-async def test_no_version_to_wait_for() -> None:
-    """When the answer to a write has no version, as that to a DELETE, waiting for it should be refused as a version without order."""
+async def test_wait_for_version_rejects_none() -> None:
+    """When the resourceVersion is None, as in some DELETE responses, it should raise ValueError."""
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(ValueError, match="must be a string of decimal digits.*, not None"):
             await informer.wait_for_version(None, timeout=1)  # type: ignore[arg-type]  # the mistake
 
 
-async def test_kopf_style() -> None:
-    """When a handler wants kopf's keywords, the error should show what it is called with."""
+async def test_kopf_style_handler_is_rejected_with_its_signature() -> None:
+    """When a handler expects kopf's keyword arguments, it should raise a TypeError that shows its signature."""
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(
             TypeError, match=r"on_add must accept 1 positional argument, but its signature is kopf_style\("
@@ -175,8 +175,8 @@ async def test_kopf_style() -> None:
 @pytest.mark.parametrize(
     ("resource", "namespace", "hint"), [(PODS, "", True), (PODS, "shop", False), (CLUSTERS, "", False)]
 )
-async def test_forgotten_namespace(resource: Resource, namespace: str, hint: bool) -> None:
-    """When a namespaced object is asked for without a namespace, "not found" should say what was forgotten."""
+async def test_not_found_hints_at_a_missing_namespace(resource: Resource, namespace: str, hint: bool) -> None:
+    """When a namespaced object is read without a namespace, it should say in NotFoundError that it is namespaced."""
     async with SharedInformer(FakeListerWatcher(resource)) as informer:
         await informer.wait_for_sync(timeout=5)
         with pytest.raises(NotFoundError) as error:

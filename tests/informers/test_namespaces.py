@@ -1,4 +1,4 @@
-"""One informer of several namespaces."""
+"""One informer that watches several namespaces."""
 
 from __future__ import annotations
 
@@ -58,13 +58,15 @@ async def factory(server: FakeApiServer) -> AsyncIterator[InformerFactory]:
 
 
 def forbid(server: FakeApiServer, namespace: str) -> None:
-    """The account may not read there."""
+    """Reject every list in the namespace with a 403."""
     answer = faults.status_answer(403, "Forbidden", "widgets is forbidden")
     server.faults.add(match("list", WIDGETS, namespace=namespace), answer, times=None)
 
 
-async def test_one_cache(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When several namespaces are asked for, they should be one informer, with reads of one, of all, and of none other."""
+async def test_one_informer_serves_exactly_the_listed_namespaces(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When several namespaces are given, it should serve them from one informer and raise NotFollowedError for others."""
     informer = factory.informer(WIDGETS, namespace=["b", "a"])
     assert factory.informer(WIDGETS, namespace=("a", "b", "a")) is informer
     assert factory.informer(WIDGETS, namespace="a") is not informer
@@ -80,13 +82,13 @@ async def test_one_cache(server: FakeApiServer, factory: InformerFactory) -> Non
     assert lister.complete
     with pytest.raises(NotFoundError):
         lister.get("none", namespace="a")
-    for ask in (
+    for read in (
         lambda: lister.get("c1", namespace="c"),
         lambda: lister.list(namespace="c"),
         lambda: "c/c1" in lister,
     ):
         with pytest.raises(NotFollowedError, match="widgets.* is followed in a, b, and not in 'c'"):
-            ask()
+            read()
     assert informer.name == "widgets.v1.example.test (ns=a,b)"
     assert informer.selects(widget("a", "new"))
     assert informer.selects(widget("c", "new")) is False
@@ -94,8 +96,8 @@ async def test_one_cache(server: FakeApiServer, factory: InformerFactory) -> Non
     assert paths == {"a/widgets", "b/widgets"}
 
 
-async def test_handlers_hear_of_all(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When handlers join, early or late, each should hear of every namespace, and be synced once after all of them."""
+async def test_handlers_receive_events_from_every_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When a handler is added at any time, it should get the events of every namespace and sync only after all have."""
     server.faults.add(match("list", WIDGETS, namespace="b"), faults.status_answer(503, "Busy", "later"), times=2)
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     early, between, late = Replay(), Replay(), Replay()
@@ -119,17 +121,19 @@ async def test_handlers_hear_of_all(server: FakeApiServer, factory: InformerFact
         assert sorted(short(change)[0] for change in replay.calls[2:]) == ["add", "delete"]
 
 
-async def test_a_forbidden_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When one namespace is forbidden, waiting and health should name it; reads of the others work, reads of all raise."""
+async def test_forbidden_namespace_is_named_and_others_stay_readable(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When one namespace is forbidden, it should name it in errors and health, and fail only reads that include it."""
     forbid(server, "b")
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     with pytest.raises(SyncError, match=r"widgets.* .ns=b. is not synced: 403 Forbidden") as caught:
         await factory.wait_for_sync(timeout=HOUR)
     assert "ns=a" not in str(caught.value)
     assert names(informer.lister.list(namespace="a")) == ["a1"]
-    for ask in (informer.lister.list, informer.lister.keys, lambda: informer.lister.get("x", namespace="b")):
+    for read in (informer.lister.list, informer.lister.keys, lambda: informer.lister.get("x", namespace="b")):
         with pytest.raises(NotSyncedError):
-            ask()
+            read()
     with pytest.raises(NotSyncedError, match="not synced yet in b"):
         informer.lister.list()
     assert informer.health.state == "failing"
@@ -145,20 +149,22 @@ async def test_a_forbidden_namespace(server: FakeApiServer, factory: InformerFac
     assert readiness(informer)[0] == 200
 
 
-async def test_namespaces_come_and_go(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a namespace is added, it should be there when the call returns; when one is removed, its objects leave."""
+async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When a namespace is added or removed, it should add or drop its objects in the cache, quarantine and handlers."""
     server.create(WIDGETS, widget("a", "bad", timeout="1"))
     informer = factory.informer(WIDGETS, namespace=["a"], checks=[TIMEOUT_CHECK])
     index = informer.add_index("tag", by_spec("tags"))
     await informer.wait_for_sync(timeout=10)
     replay = Replay()
 
-    def hear(change: Any) -> None:
+    def on_change(change: Any) -> None:
         replay(change)
         if short(change)[0] == "add":  # the store is final before a handler hears of a change
             assert change.object.key in informer.lister
 
-    informer.add_handler(on_change=hear)
+    informer.add_handler(on_change=on_change)
     await informer.add_namespace("c", timeout=10)
     await informer.add_namespace("c")
     assert names(index["x"]) == names(informer.lister.list()) == ["a1", "c1"]
@@ -206,7 +212,7 @@ async def test_merged_changes_are_counted(server: FakeApiServer) -> None:
                 assert registry.get_sample_value("informer_merged_changes_total", labels)
 
 
-def interrupted(read: Callable[[], object], act: Callable[[], object], at: int) -> None:
+def interleave(read: Callable[[], object], act: Callable[[], object], at: int) -> None:
     """Read, and act at that step of the reading, as another thread would."""
     steps = count()
 
@@ -237,7 +243,9 @@ READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
 
 
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
-async def test_reads_in_other_threads(factory: InformerFactory, read: Callable[..., object]) -> None:
+async def test_reads_in_other_threads_survive_concurrent_additions(
+    factory: InformerFactory, read: Callable[..., object]
+) -> None:
     """When an informer or a namespace is added at any step of a read in another thread, the read should not fail."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
@@ -248,12 +256,12 @@ async def test_reads_in_other_threads(factory: InformerFactory, read: Callable[.
         followed[f"n{len(followed)}"] = followed["a"]  # as `add_namespace` does, which takes a turn of the loop
 
     for at in range(20):  # what is added makes the next read longer, so there is no last step
-        interrupted(lambda: read(factory, informer), add, at)
+        interleave(lambda: read(factory, informer), add, at)
     assert len(followed) > 3
 
 
-async def test_waiting_for_a_write(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a write is waited for with its namespace, no other one should hold that up; a state is found by its key."""
+async def test_wait_in_one_namespace_ignores_the_others(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When a wait names a namespace or a key, it should depend only on that namespace's watch."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
     await server.wait_until(lambda: server.open_watches() == 2)
@@ -269,8 +277,10 @@ async def test_waiting_for_a_write(server: FakeApiServer, factory: InformerFacto
     await informer.relist()
 
 
-async def test_removed_while_it_is_waited_for(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a namespace is removed while all of them are waited for, only the others should count."""
+async def test_removing_a_namespace_unblocks_waits_on_all_namespaces(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When a namespace is removed during `wait_for_version` or `relist`, it should wait only for the remaining ones."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
     forbid(server, "b")
@@ -285,8 +295,8 @@ async def test_removed_while_it_is_waited_for(server: FakeApiServer, factory: In
     await asyncio.gather(*waiting)
 
 
-async def test_a_namespace_that_is_added_during_an_outage(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a namespace is added that cannot be listed, a pod that was ready should stay so: the cache serves the others as before."""
+async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When a namespace that cannot be listed is being added, it should report `failing` but stay ready."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     assert readiness(informer)[0] == 503
     await informer.wait_for_sync(timeout=10)
@@ -301,8 +311,10 @@ async def test_a_namespace_that_is_added_during_an_outage(server: FakeApiServer,
         await adding
 
 
-async def test_a_namespace_of_nothing_but_bad_objects(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When all objects of one namespace are bad, the pod should stay ready; not when all objects of all namespaces are."""
+async def test_one_namespace_of_invalid_objects_keeps_readiness(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When all objects of one namespace are invalid, it should stay ready as long as another has a valid object."""
     for name in ("bad1", "bad2"):
         server.create(WIDGETS, widget("d", name, timeout="1"))
     informer = factory.informer(WIDGETS, namespace=["a", "d"], checks=[TIMEOUT_CHECK])
@@ -314,8 +326,8 @@ async def test_a_namespace_of_nothing_but_bad_objects(server: FakeApiServer, fac
     assert informer.health.all_withheld
 
 
-async def test_the_end_while_a_namespace_is_added(server: FakeApiServer) -> None:
-    """When the factory ends while a namespace is still being added, `stopped` should return for whoever waits for the end."""
+async def test_stop_fails_a_pending_add_namespace(server: FakeApiServer) -> None:
+    """When the factory stops during `add_namespace`, it should fail that call and return None from `stopped()`."""
     forbid(server, "c")
     async with server.api_client() as client:
         async with InformerFactory(client) as factory:
@@ -329,11 +341,11 @@ async def test_the_end_while_a_namespace_is_added(server: FakeApiServer) -> None
             await adding
 
 
-async def test_a_bug_in_one_namespace(server: FakeApiServer) -> None:
-    """When a bug in one of several namespaces ends the informer, `changes()` should raise it, as `stopped()` returns it."""
+async def test_crash_in_one_namespace_is_reported_by_changes_and_stopped(server: FakeApiServer) -> None:
+    """When the source of one namespace crashes, it should report the error through `changes()` and `stopped()`."""
 
     def wrap(source: Any) -> Any:
-        return Broken(source) if source.selects("b", {}) else source
+        return CrashingSource(source) if source.selects("b", {}) else source
 
     async with server.api_client() as client:
         factory = InformerFactory(client, wrap=wrap)
@@ -346,8 +358,8 @@ async def test_a_bug_in_one_namespace(server: FakeApiServer) -> None:
         assert await informer.stopped() is caught.value.__cause__ is await factory.stopped()
 
 
-async def test_removed_before_the_sync(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a namespace that cannot be listed is removed, a wait for the sync should go on for the others, and no longer."""
+async def test_wait_for_sync_ignores_a_removed_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When a forbidden namespace is removed during `wait_for_sync`, it should wait only for the remaining ones."""
     forbid(server, "b")
     server.faults.add(match("list", WIDGETS, namespace="a"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
@@ -362,7 +374,7 @@ async def test_removed_before_the_sync(server: FakeApiServer, factory: InformerF
 
 
 @define
-class Broken:
+class CrashingSource:
     """A source with a bug that ends the informer a second after its start."""
 
     source: Any
@@ -376,7 +388,7 @@ class Broken:
 
 
 @define
-class SlowToEnd:
+class SlowClosingSource:
     """A source whose watches take a while to close, as after a removal with much to do."""
 
     source: Any
@@ -394,7 +406,7 @@ class SlowToEnd:
 
 
 @define
-class Held:
+class GatedSource:
     """A source whose lists come when the gate is opened."""
 
     source: Any
@@ -410,12 +422,12 @@ class Held:
 
 
 @pytest.mark.parametrize("turns", range(5))
-async def test_given_up_as_its_list_comes(server: FakeApiServer, turns: int) -> None:
-    """When the list of a namespace comes just as its caller gives up, nothing of it should stay, since nothing would update it."""
+async def test_cancelled_add_namespace_leaves_no_objects(server: FakeApiServer, turns: int) -> None:
+    """When `add_namespace` is cancelled just as the list arrives, it should keep no object of that namespace."""
     gate = asyncio.Event()
 
     def wrap(source: Any) -> Any:
-        return Held(source, gate) if source.selects("c", {}) else source
+        return GatedSource(source, gate) if source.selects("c", {}) else source
 
     async with server.api_client() as client, InformerFactory(client, wrap=wrap) as factory:
         informer = factory.informer(WIDGETS, namespace=["a"])
@@ -435,8 +447,10 @@ async def test_given_up_as_its_list_comes(server: FakeApiServer, turns: int) -> 
 
 
 @pytest.mark.parametrize("gives_up", ["first", "second", "both"])
-async def test_two_callers_add_the_same(server: FakeApiServer, factory: InformerFactory, gives_up: str) -> None:
-    """When one of two callers that add a namespace gives up, it should be followed for the other; when both do, no more."""
+async def test_namespace_is_added_unless_all_callers_cancel(
+    server: FakeApiServer, factory: InformerFactory, gives_up: str
+) -> None:
+    """When two callers add the same namespace, it should watch the namespace unless both are cancelled."""
     server.faults.add(match("list", WIDGETS, namespace="c"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a"])
     await informer.wait_for_sync(timeout=10)
@@ -454,8 +468,10 @@ async def test_two_callers_add_the_same(server: FakeApiServer, factory: Informer
     assert names(informer.lister.list()) == (["a1"] if gives_up == "both" else ["a1", "c1"])
 
 
-async def test_a_namespace_of_the_beginning_stays(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a caller adds a namespace that the informer was made with, and gives up, it should be followed all the same."""
+async def test_timeout_of_add_namespace_keeps_an_initial_namespace(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When `add_namespace` times out for one of the initial namespaces, it should keep watching that namespace."""
     server.faults.add(match("list", WIDGETS, namespace="b"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     with pytest.raises(SyncError):
@@ -465,9 +481,9 @@ async def test_a_namespace_of_the_beginning_stays(server: FakeApiServer, factory
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
-async def test_added_again_during_its_removal(server: FakeApiServer, cancelled: bool) -> None:
-    """When a namespace is added again before its removal is complete, which the caller may have given up, it should be followed."""
-    async with server.api_client() as client, InformerFactory(client, wrap=SlowToEnd) as factory:
+async def test_namespace_added_during_its_removal_is_watched(server: FakeApiServer, cancelled: bool) -> None:
+    """When a namespace is added again before its removal has finished, even a cancelled removal, it should watch it."""
+    async with server.api_client() as client, InformerFactory(client, wrap=SlowClosingSource) as factory:
         informer, replay = factory.informer(WIDGETS, namespace=["a", "b"]), Replay()
         informer.add_handler(on_change=replay)
         await informer.wait_for_sync(timeout=10)
@@ -492,8 +508,10 @@ async def test_added_again_during_its_removal(server: FakeApiServer, cancelled: 
         (CLUSTERS, ["a"], "cluster"),
     ],
 )
-async def test_refused(factory: InformerFactory, resource: Any, namespace: list[str], message: str) -> None:
-    """When the namespaces cannot be, it should be said at once: an empty list is most often a mistake, and never all."""
+async def test_invalid_namespace_lists_are_rejected(
+    factory: InformerFactory, resource: Any, namespace: list[str], message: str
+) -> None:
+    """When the namespace list is empty, has an invalid name or is given for a cluster-scoped kind, it should raise."""
     with pytest.raises(ValueError, match=message):
         factory.informer(resource, namespace=namespace)
     with pytest.raises(TypeError, match=r"pass namespace=\[…\] to factory"):
@@ -501,8 +519,8 @@ async def test_refused(factory: InformerFactory, resource: Any, namespace: list[
 
 
 @pytest.mark.parametrize("namespace", ["", None])
-async def test_adding_no_namespace(factory: InformerFactory, namespace: Any) -> None:
-    """When a Namespace's own namespace is added in place of its name, it should not stand for the whole cluster."""
+async def test_add_namespace_rejects_an_empty_name(factory: InformerFactory, namespace: Any) -> None:
+    """When `add_namespace` gets an empty name or None, it should raise ValueError instead of watching all namespaces."""
     informer = factory.informer(WIDGETS, namespace=["a"])
     await informer.wait_for_sync(timeout=10)
     with pytest.raises(ValueError, match="for a Namespace object, pass obj.name"):
@@ -521,9 +539,9 @@ STEPS = st.lists(
 @pytest.mark.long
 @settings(max_examples=30)
 @given(STEPS)
-def test_any_history(steps: list[tuple[str, str]]) -> None:
-    """When namespaces and objects come and go in any order, every handler should end up with what the lister and the server have,
-    told only what fits what it knows.
+def test_handlers_converge_after_any_sequence_of_namespace_changes(steps: list[tuple[str, str]]) -> None:
+    """When namespaces and objects are added and removed in any order, it should give each handler a consistent event
+    sequence that ends in the server's state.
     """
 
     async def main() -> None:
@@ -542,13 +560,13 @@ def test_any_history(steps: list[tuple[str, str]]) -> None:
                 replay = Replay()
                 replays.append(replay)
 
-                def hear(change: Any) -> None:
+                def on_change(change: Any) -> None:
                     try:
                         replay(change)
                     except AssertionError as error:
                         errors.append(error)
 
-                informer.add_handler(on_change=hear)
+                informer.add_handler(on_change=on_change)
 
             join()
             for what, namespace in steps:
@@ -581,7 +599,7 @@ def test_any_history(steps: list[tuple[str, str]]) -> None:
     run(main())
 
 
-async def test_health_of_each_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
+async def test_health_is_reported_per_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
     """When one namespace fails, it should show in the health of that one, and of no other."""
     forbid(server, "b")
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
@@ -595,8 +613,8 @@ async def test_health_of_each_namespace(server: FakeApiServer, factory: Informer
     assert not factory.informer(WIDGETS).health.namespaces
 
 
-async def test_version_of_a_removed_namespace(factory: InformerFactory) -> None:
-    """When the one namespace that a caller waits for is removed, it should not pretend that the version has come."""
+async def test_wait_for_version_fails_when_its_namespace_is_removed(factory: InformerFactory) -> None:
+    """When the namespace of a pending `wait_for_version` is removed, it should raise InformerError."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     waiting = asyncio.create_task(informer.wait_for_version("9999", timeout=60, namespace="a"))
     await asyncio.sleep(1)

@@ -38,10 +38,10 @@ async def factory(server: FakeApiServer) -> AsyncIterator[InformerFactory]:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("initial_list", "namespace"), [("list", "a"), ("stream", "a"), ("list", ["a", "b"])])
-async def test_a_kind_comes_and_goes(
+async def test_optional_kind_is_watched_while_installed_and_empty_otherwise(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, initial_list: Any, namespace: Any
 ) -> None:
-    """When a kind is installed and uninstalled, it should be followed within a minute, and be empty and healthy between."""
+    """When a kind is installed and uninstalled, it should notice within a minute, and stay ready and empty without it."""
     registry, replay = CollectorRegistry(), Replay()
     options = InformerOptions(registry=registry, initial_list=initial_list)
     labels = {"resource": str(WIDGETS), "informer": "ns=a"}
@@ -64,8 +64,10 @@ async def test_a_kind_comes_and_goes(
 
 
 @pytest.mark.parametrize("trouble", ["forbidden", "starting", "proxy", "discovered", "no discovery"])
-async def test_other_trouble(server: FakeApiServer, factory: InformerFactory, trouble: str) -> None:
-    """When the server refuses, or cannot confirm a 404, the kind should not pass for not installed."""
+async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
+    server: FakeApiServer, factory: InformerFactory, trouble: str
+) -> None:
+    """When a list gets a 403, or a 404 that cannot be confirmed, it should report `failing` rather than not installed."""
     match trouble:
         case "forbidden":
             server.faults.add(match("list"), faults.status_answer(403, "Forbidden", "no"), times=None)
@@ -83,8 +85,10 @@ async def test_other_trouble(server: FakeApiServer, factory: InformerFactory, tr
     assert (informer.health.state, informer.health.synced, informer.health.installed) == ("failing", False, True)
 
 
-async def test_an_outage_while_not_installed(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When the server fails while the kind is not installed, it should show in health, and the kind still join afterwards."""
+async def test_kind_installed_during_an_outage_is_found_afterwards(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When a kind is installed while the server is unreachable, it should report `failing` and sync after the outage."""
     informer = factory.informer(WIDGETS, optional=True)
     await informer.wait_for_sync()
     await server.stop()
@@ -96,10 +100,10 @@ async def test_an_outage_while_not_installed(server: FakeApiServer, factory: Inf
     assert (informer.health.state, len(informer.lister)) == ("live", 2)
 
 
-async def test_another_version(
+async def test_unserved_version_keeps_the_cache_and_names_the_served_one(
     server: FakeApiServer, factory: InformerFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When only another version is served, it should be named, and no object in a cache pass for deleted."""
+    """When only another API version is served, it should name that version and keep the cached objects."""
     install(server)
     informer = factory.informer(WIDGETS, optional=True)
     await asyncio.sleep(5)

@@ -54,7 +54,7 @@ async def factory(server: FakeApiServer, registry: CollectorRegistry) -> AsyncIt
 
 
 @EVERY_KIND
-async def test_the_others_continue(server, factory, registry, options) -> None:
+async def test_removal_stops_only_that_informer(server, factory, registry, options) -> None:
     """When an informer is removed, its requests, handler calls and series should end, and the others go on."""
     widgets, pods, changes = factory.informer(WIDGETS, **options), factory.informer(PODS), []
     await widgets.add_handler(on_change=changes.append).wait_for_sync(timeout=5)
@@ -106,7 +106,7 @@ async def test_pending_waits_fail(factory, options) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"namespace": ["shop", "mall"]}])
-async def test_an_informer_that_never_syncs(factory, options) -> None:
+async def test_removing_an_unsynced_informer_lets_the_factory_sync(factory, options) -> None:
     """When the informer that holds up the factory's sync is removed, that wait should succeed and its own should fail."""
     factory.informer(WIDGETS)
     absent = factory.informer(type(WIDGETS)("example.test", "v1", "absents"), **options)
@@ -133,8 +133,8 @@ async def test_memory_is_released(factory, options) -> None:
     assert (widgets.size, factory.quarantined()) == (0, [])
 
 
-async def test_a_replacement(factory, registry) -> None:
-    """When the selection is requested again during the removal, a new informer should get the same metric labels."""
+async def test_replacement_reuses_the_metric_labels(factory, registry) -> None:
+    """When an informer is requested again during its removal, it should give the new one the same metric labels."""
     old = factory.informer(WIDGETS)
     await old.wait_for_sync(timeout=5)
     removal = asyncio.create_task(factory.remove_informer(old))
@@ -144,7 +144,7 @@ async def test_a_replacement(factory, registry) -> None:
     assert registry.get_sample_value("informer_objects", {"resource": str(WIDGETS), "informer": ""}) == 2
 
 
-async def test_removal_by_its_own_handler(factory, caplog: pytest.LogCaptureFixture) -> None:
+async def test_handler_can_remove_its_own_informer(factory, caplog: pytest.LogCaptureFixture) -> None:
     """When a handler removes its own informer, the removal should finish without a deadlock or an error."""
     widgets = factory.informer(WIDGETS)
 
@@ -156,7 +156,7 @@ async def test_removal_by_its_own_handler(factory, caplog: pytest.LogCaptureFixt
     assert (factory.informers, widgets.scopes, caplog.messages) == ([], {}, [])
 
 
-async def test_before_the_start_and_after_the_end(factory) -> None:
+async def test_removal_works_before_start_and_after_stop(factory) -> None:
     """When an informer has not begun to run, or its factory has stopped, it should be removed all the same."""
     await factory.remove_informer(factory.informer(WIDGETS))
     pods = factory.informer(PODS)
@@ -166,7 +166,7 @@ async def test_before_the_start_and_after_the_end(factory) -> None:
     assert (factory.informers, pods.scopes) == ([], {})
 
 
-async def test_wrong_arguments(factory) -> None:
+async def test_removal_rejects_a_resource_or_a_foreign_informer(factory) -> None:
     """When the argument is a resource or another factory's informer, the error should say so."""
     with pytest.raises(TypeError, match=r"an informer that factory\.informer\(\) returned, not Resource"):
         await factory.remove_informer(WIDGETS)
@@ -174,8 +174,8 @@ async def test_wrong_arguments(factory) -> None:
         await factory.remove_informer(SharedInformer(source()))
 
 
-async def test_refused_while_in_use(server: FakeApiServer) -> None:
-    """When a controller or a singleton depends on an informer, the removal should be refused and change nothing."""
+async def test_informer_used_by_a_controller_cannot_be_removed(server: FakeApiServer) -> None:
+    """When a controller or a singleton uses an informer, it should reject the removal and keep reconciling."""
     calls = Calls()
 
     async def report(_context: object) -> None:
@@ -193,7 +193,7 @@ async def test_refused_while_in_use(server: FakeApiServer) -> None:
     assert "shop/b" in calls
 
 
-async def test_refused_for_a_drainer(server: FakeApiServer, factory) -> None:
+async def test_informer_used_by_a_drainer_cannot_be_removed(server: FakeApiServer, factory) -> None:
     """When a Drainer has started its informers, none of them should be removable."""
     server.create(NODES, {"metadata": {"name": "node-a"}})
     server.create(PODS, named("shop/web") | {"spec": {"nodeName": "node-a"}})
@@ -205,7 +205,7 @@ async def test_refused_for_a_drainer(server: FakeApiServer, factory) -> None:
 
 
 @pytest.mark.parametrize("resource", [CLUSTERS, PODS], ids=["never synced", "synced"])
-async def test_controllers_go_on(server: FakeApiServer, resource) -> None:
+async def test_controllers_reconcile_after_an_unused_informer_is_removed(server: FakeApiServer, resource) -> None:
     """When an informer that no controller uses is removed from a manager, the controllers should start or go on."""
     calls = Calls()
     async with managing(server.api_client()) as manager:
@@ -219,12 +219,12 @@ async def test_controllers_go_on(server: FakeApiServer, resource) -> None:
 
 
 @pytest.mark.long
-async def test_a_thousand_cycles(server: FakeApiServer, registry: CollectorRegistry) -> None:
+async def test_repeated_add_and_remove_leaks_nothing(server: FakeApiServer, registry: CollectorRegistry) -> None:
     """When informers are added and removed a thousand times, no task, watch, series or object should be left over."""
     fake: FakeListerWatcher = source("a", "b")
     options = InformerOptions(registry=registry, resync_period=60)
 
-    def census() -> Counter[type]:
+    def count_live_objects() -> Counter[type]:
         fake.calls.clear()
         gc.collect()
         return Counter(map(type, gc.get_objects()))
@@ -239,11 +239,11 @@ async def test_a_thousand_cycles(server: FakeApiServer, registry: CollectorRegis
     async with server.api_client() as api, InformerFactory(api, options=options, wrap=lambda _: fake) as factory:
         for number in range(1000, 1300):  # fills the bounded caches of compiled selectors and of `typing`
             await cycle(number, Widget)
-        census()  # its first call fills the caches of the abstract base classes
-        tasks, series, before = asyncio.all_tasks(), generate_latest(registry), census()
+        count_live_objects()  # its first call fills the caches of the abstract base classes
+        tasks, series, before = asyncio.all_tasks(), generate_latest(registry), count_live_objects()
         for number in range(1000):
             await cycle(number, Widget if number % 5 == 0 else None)
         await asyncio.sleep(3600)  # the event loop keeps a cancelled timer until it is due
-        after = census()
+        after = count_live_objects()
         assert (asyncio.all_tasks(), generate_latest(registry), fake.open_watches) == (tasks, series, 0)
     assert {kind: count for kind, count in (after - before).items() if count >= 50} == {}

@@ -24,14 +24,14 @@ from informer import (
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import _report_silence
 from informer.testing import FakeApiServer
-from tests.informers.failing import FORBIDDEN, HOUR, REFUSED, WAITS, Bug, bug_at, nothing_left
+from tests.informers.failing import CONNECTION_REFUSED, FORBIDDEN, HOUR, WAITS, Bug, assert_no_leaked_tasks, crash_after
 from tests.support import WIDGETS, Replay, degraded, names, short, source
 
 # ---------------------------------------------------------------------- life
 
 
-async def test_a_life():
-    """When the body is left, everything should have ended: tasks, watches, requests."""
+async def test_exit_stops_all_tasks_watches_and_requests():
+    """When the `async with` block exits, it should stop all tasks, watches and requests, and keep the cache readable."""
     fake = source("a")
     informer = SharedInformer(fake)
     async with informer as entered:
@@ -40,7 +40,7 @@ async def test_a_life():
         await informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
         assert fake.open_watches == 1
-    nothing_left()
+    assert_no_leaked_tasks()
     assert fake.open_watches == 0
     calls = len(fake.calls)
     await asyncio.sleep(HOUR)
@@ -48,21 +48,21 @@ async def test_a_life():
     assert names(informer.lister.list()) == ["a"]
 
 
-async def test_leaving_at_once():
-    """When the body is left before anything has begun, it should be ended all the same."""
+async def test_immediate_exit_stops_cleanly():
+    """When the `async with` block exits before the informer has run, it should stop and leak no task."""
     informer = SharedInformer(source("a"))
     handler = informer.add_handler(on_add=print)
     async with informer:
         pass
-    nothing_left()
+    assert_no_leaked_tasks()
     assert informer.health.state == "stopped"
     assert await informer.stopped() is None
     assert not handler.has_synced
 
 
 @pytest.mark.parametrize("after", ["while running", "after the end"])
-async def test_single_use(after: str):
-    """When it is started a second time, it should raise, ask the server nothing more, and not disturb the first life."""
+async def test_second_start_raises(after: str):
+    """When an informer is started a second time, it should raise RuntimeError and send no additional request."""
     fake = source("a")
     informer = SharedInformer(fake)
     async with informer:
@@ -77,26 +77,26 @@ async def test_single_use(after: str):
         with pytest.raises(RuntimeError, match="already started"):
             async with informer:
                 pass
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_the_end_is_quick_in_a_backoff():
-    """When the informer ends in the middle of a backoff, it should end at once and send nothing more."""
+async def test_stop_interrupts_a_backoff():
+    """When the informer is stopped during a backoff, it should stop at once."""
     fake = source()
-    fake.fail_lists(*[REFUSED] * 50)
+    fake.fail_lists(*[CONNECTION_REFUSED] * 50)
     async with SharedInformer(fake):
         await asyncio.sleep(300)
         before = asyncio.get_running_loop().time()
     assert asyncio.get_running_loop().time() - before < 0.1
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 @pytest.mark.ticking_too
-async def test_trouble_is_no_bug():
-    """When lists and watches fail with anything at all, it should go on and recover by itself."""
+async def test_informer_recovers_from_list_and_watch_errors():
+    """When lists and watches fail with network, API or unexpected errors, it should retry and recover."""
     fake = source("a")
-    troubles = [
-        REFUSED,
+    errors = [
+        CONNECTION_REFUSED,
         TimeoutError(),
         FORBIDDEN,
         ValueError("odd"),
@@ -104,8 +104,8 @@ async def test_trouble_is_no_bug():
         ConnectionResetError(),
         aiohttp.ClientResponseError(None, (), status=503),  # type: ignore[arg-type]  # as mocks make it; it has no text
     ]
-    fake.fail_lists(*troubles)
-    fake.fail_watches(*troubles)
+    fake.fail_lists(*errors)
+    fake.fail_watches(*errors)
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=HOUR)
         await asyncio.sleep(HOUR)
@@ -118,11 +118,11 @@ async def test_trouble_is_no_bug():
 # ---------------------------------------------------------------------- a bug
 
 
-async def test_a_bug():
-    """When an internal task dies, the body should be cancelled, the plain exception raised, and the state be stopped."""
+async def test_crash_cancels_the_block_and_raises_the_cause():
+    """When an internal task crashes, it should cancel the `async with` block, raise the error and report `stopped`."""
     fake = source("a")
     informer = SharedInformer(fake)
-    bug_at(informer, 10)
+    crash_after(informer, 10)
     cleaned = []
     watcher = asyncio.create_task(informer.stopped())
     with pytest.raises(Bug) as caught:
@@ -139,18 +139,18 @@ async def test_a_bug():
     assert (health.state, health.last_error) == ("stopped", "Bug: died")
     assert health.last_error_at is not None
     assert fake.open_watches == 0
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
 @pytest.mark.parametrize("end", ["bug", "the body is left"])
-async def test_the_end_wakes_whoever_waits(wait, end: str):
-    """When the informer ends, by a bug or not, everybody who waits for it should get an InformerError with the cause."""
+async def test_stop_or_crash_fails_pending_waits(wait, end: str):
+    """When the informer stops or crashes, it should raise InformerError from pending and later waits."""
     fake = source()
-    fake.fail_lists(*[REFUSED] * 100)
+    fake.fail_lists(*[CONNECTION_REFUSED] * 100)
     informer = SharedInformer(fake)
     if end == "bug":
-        bug_at(informer, 10)
+        crash_after(informer, 10)
     waiting = None
     try:
         async with informer:
@@ -165,34 +165,34 @@ async def test_the_end_wakes_whoever_waits(wait, end: str):
         assert "Bug: died" in str(caught.value)
     with pytest.raises(InformerError):
         await wait(informer)
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
-async def test_an_end_before_the_first_step_wakes_whoever_waits(wait):
-    """When the body is left before the informer's task has begun, a caller that comes just then should get an error, too."""
+async def test_immediate_exit_fails_pending_waits(wait):
+    """When the `async with` block exits before the informer has run, it should raise InformerError from a pending wait."""
     async with SharedInformer(source()) as informer:
         waiting = asyncio.create_task(wait(informer))
     async with asyncio.timeout(1):
         with pytest.raises(InformerError):
             await waiting
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_waiting_for_the_sync_in_the_body_when_a_bug_comes():
-    """When the body waits for the sync and an internal task dies, the bug should come out, not the SyncError."""
+async def test_crash_during_wait_for_sync_raises_the_cause():
+    """When an internal task crashes while the block waits for the sync, it should raise that error, not SyncError."""
     fake = source()
-    fake.fail_lists(*[REFUSED] * 100)
+    fake.fail_lists(*[CONNECTION_REFUSED] * 100)
     informer = SharedInformer(fake)
-    bug_at(informer, 10)
+    crash_after(informer, 10)
     with pytest.raises(Bug):
         async with informer:
             await informer.wait_for_sync()
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_own_exceptions_stay_plain():
-    """When the body raises, exactly that should come out, also in a TaskGroup and beside a bug that never happens."""
+async def test_exception_in_the_block_propagates_unwrapped():
+    """When the `async with` block raises, it should add no ExceptionGroup of its own, even inside a TaskGroup."""
     with pytest.raises(LookupError):
         async with SharedInformer(source("a")) as informer:
             await informer.wait_for_sync(timeout=10)
@@ -201,19 +201,19 @@ async def test_own_exceptions_stay_plain():
         async with asyncio.TaskGroup(), SharedInformer(source("a")):
             raise LookupError("mine")
     assert [type(error) for error in caught.value.exceptions] == [LookupError]
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_a_timeout_around():
-    """When a timeout around the informer fires, it should end and TimeoutError come out."""
+async def test_enclosing_timeout_stops_the_informer():
+    """When an enclosing `asyncio.timeout` expires, it should stop and let TimeoutError propagate."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(50), SharedInformer(source("a")):
             await asyncio.sleep(HOUR)
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
-async def test_cancelled_from_outside():
-    """When the task of the body is cancelled, the informer should end and the cancellation go on."""
+async def test_cancellation_stops_the_informer_and_propagates():
+    """When the task that entered the informer is cancelled, it should stop and propagate the cancellation."""
     informer = SharedInformer(source("a"))
 
     async def main() -> None:
@@ -227,19 +227,19 @@ async def test_cancelled_from_outside():
         await task
     assert informer.health.state == "stopped"
     assert await informer.stopped() is None
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 # ---------------------------------------------------------------------- versions, relist, resync
 
 
-async def test_relist():
-    """When a relist is asked for, it should return with the newest state in the store, and tell what was missed."""
+async def test_relist_updates_the_cache_and_delivers_missed_changes():
+    """When `relist()` is called, it should return with a current cache and deliver missed changes to the handlers."""
     fake = source("a", "b")
-    replay, told = Replay(), []
+    replay, received = Replay(), []
     async with SharedInformer(fake) as informer:
         informer.add_handler(on_change=replay)
-        informer.add_handler(on_change=lambda change: told.append(short(change)[0]))
+        informer.add_handler(on_change=lambda change: received.append(short(change)[0]))
         await informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
         with fake.cluster.drop_events():
@@ -253,7 +253,7 @@ async def test_relist():
         assert names(informer.lister.list()) == ["a", "c"]
         assert informer.lister.get("a", namespace="default") is not stored
         await asyncio.sleep(1)
-        assert told == ["add", "add", "delete", "update", "add"]
+        assert received == ["add", "add", "delete", "update", "add"]
         assert fake.count("list") <= 3
         stored = informer.lister.get("a", namespace="default")
         await informer.relist()
@@ -263,24 +263,24 @@ async def test_relist():
         assert replay.known.keys() == {"default/a", "default/c", "default/d"}
 
 
-async def test_resync():
-    """When a resync period is set, every handler should be told of every object again, flagged, without any request."""
+async def test_resync_redelivers_valid_objects_without_requests():
+    """When `resync_period` elapses, it should deliver each valid object as a resync update, without any request."""
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
-    told: list = []
+    received: list = []
     async with SharedInformer(degraded(fake), options=InformerOptions(resync_period=60)) as informer:
-        informer.add_handler(on_change=lambda change: told.append(short(change)))
+        informer.add_handler(on_change=lambda change: received.append(short(change)))
         await informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
-        told.clear()
+        received.clear()
         calls = len(fake.calls)
         await asyncio.sleep(125)
-        assert [entry[0] for entry in told] == ["update", "update"]
-        assert all(entry[-1] == "resync" and entry[1] == entry[2] for entry in told)
+        assert [entry[0] for entry in received] == ["update", "update"]
+        assert all(entry[-1] == "resync" and entry[1] == entry[2] for entry in received)
         assert len(fake.calls) == calls
         changed = fake.update("a", {"n": 1})
         await asyncio.sleep(1)
-        assert told[-1][2:] == (f"a {changed.resource_version}",)
+        assert received[-1][2:] == (f"a {changed.resource_version}",)
 
 
 # ---------------------------------------------------------------------- names
@@ -296,8 +296,8 @@ async def test_resync():
     ],
     ids=["none", "scope", "two lines", "long"],
 )
-async def test_name(given: str, name: str):
-    """When an informer has a name of its own, texts about it should have it beside the resource, in one bounded line."""
+async def test_name_appears_escaped_and_truncated_in_messages(given: str, name: str):
+    """When an informer has a name, it should show it, escaped and truncated, in errors, its repr and its task's name."""
     informer = SharedInformer(source("a"), options=InformerOptions(name=given))
     assert informer.name == name
     assert repr(informer) == f"SharedInformer({name}, starting)"
@@ -320,21 +320,21 @@ async def test_name(given: str, name: str):
 # ---------------------------------------------------------------------- handlers and life together
 
 
-async def test_a_relist_while_handlers_work():
-    """When a relist interrupts the watch at whatever step of a handler, the handler should go on."""
+async def test_relist_does_not_interrupt_running_handlers():
+    """When a relist interrupts the watch while handlers are running, it should let them finish and get later events."""
     gate = asyncio.Event()
-    heard: dict[int, list[str]] = {}
+    received: dict[int, list[str]] = {}
 
-    async def hear(steps: int, obj: KubeObject) -> None:
+    async def on_add(steps: int, obj: KubeObject) -> None:
         await gate.wait()
         for _ in range(steps):
             await asyncio.sleep(0)
-        heard.setdefault(steps, []).append(obj.name)
+        received.setdefault(steps, []).append(obj.name)
 
     fake = source("a")
     async with SharedInformer(fake) as informer:
         for steps in range(8):
-            informer.add_handler(on_add=partial(hear, steps), name=f"{steps} steps")
+            informer.add_handler(on_add=partial(on_add, steps), name=f"{steps} steps")
         await asyncio.sleep(1)
         asyncio.get_running_loop().call_later(1, gate.set)
         for _ in range(8):
@@ -342,35 +342,35 @@ async def test_a_relist_while_handlers_work():
         await asyncio.sleep(5)
         fake.create("b")
         await asyncio.sleep(5)
-    assert heard == {steps: ["a", "b"] for steps in range(8)}
+    assert received == {steps: ["a", "b"] for steps in range(8)}
 
 
-async def test_adding_a_handler_while_ending():
-    """When a handler adds another while the informer ends, that should be refused and not left hanging."""
-    refused = []
+async def test_add_handler_and_relist_raise_during_shutdown():
+    """When a handler calls `add_handler` or `relist` during shutdown, it should raise InformerError and not hang."""
+    errors = []
 
-    async def last_words(_: KubeObject) -> None:
+    async def call_during_shutdown(_: KubeObject) -> None:
         try:
             await asyncio.sleep(HOUR)
         finally:
             try:
                 informer.add_handler(on_add=print)
             except InformerError as error:
-                refused.append(error)
+                errors.append(error)
             try:
                 await informer.relist()
             except InformerError as error:
-                refused.append(error)
+                errors.append(error)
 
     async with SharedInformer(source("a")) as informer:
-        informer.add_handler(on_add=last_words)
+        informer.add_handler(on_add=call_during_shutdown)
         await asyncio.sleep(1)
-    assert len(refused) == 2
-    nothing_left()
+    assert len(errors) == 2
+    assert_no_leaked_tasks()
 
 
-async def test_an_outage_of_half_an_hour():
-    """When a server is away for 30 minutes, the cache should be kept, health say so, and it recover alone."""
+async def test_long_outage_keeps_the_cache_and_recovers():
+    """When the server is down for 30 minutes, it should keep the cache, report `failing` and then recover."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         server.create(WIDGETS, {"metadata": {"name": "a"}})
         async with SharedInformer(ApiListerWatcher(client, WIDGETS)) as informer:
@@ -385,73 +385,71 @@ async def test_an_outage_of_half_an_hour():
             await asyncio.sleep(70)
             assert informer.health.state == "live"
             assert names(informer.lister.list()) == ["a", "b"]
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 # ---------------------------------------------------------------------- silence
 
 
 @pytest.mark.parametrize("error", [LookupError("a bug in the callback"), asyncio.CancelledError()], ids=repr)
-async def test_on_unhealthy(error: BaseException):
-    """When the server has confirmed nothing for too long, `on_unhealthy` should be called once, and again in the next outage,
-    also if it fails or what it waits for is cancelled.
-    """
+async def test_on_unhealthy_is_called_once_per_outage(error: BaseException):
+    """When an outage outlasts `unhealthy_after`, it should call `on_unhealthy` once, even if an earlier call raised."""
     fake = source("a")
-    told: list[tuple[float, str]] = []
+    received: list[tuple[float, str]] = []
 
-    async def tell(health: Health) -> None:
-        told.append((asyncio.get_running_loop().time(), health.state))
+    async def record_and_raise(health: Health) -> None:
+        received.append((asyncio.get_running_loop().time(), health.state))
         raise error
 
-    options = InformerOptions(on_unhealthy=tell, unhealthy_after=60, watch_timeout=10)
+    options = InformerOptions(on_unhealthy=record_and_raise, unhealthy_after=60, watch_timeout=10)
     async with SharedInformer(fake, options=options) as informer:
         await informer.wait_for_sync(timeout=10)
         await asyncio.sleep(HOUR)
-        assert told == []
+        assert received == []
         for outage in (1, 2):
             begun = asyncio.get_running_loop().time()
-            fake.fail_lists(*[REFUSED] * 1000)
-            fake.fail_watches(*[REFUSED] * 1000)
-            fake.drop_watches(REFUSED)
+            fake.fail_lists(*[CONNECTION_REFUSED] * 1000)
+            fake.fail_watches(*[CONNECTION_REFUSED] * 1000)
+            fake.drop_watches(CONNECTION_REFUSED)
             await asyncio.sleep(600)
-            assert len(told) == outage
-            assert begun + 40 <= told[-1][0] <= begun + 61
-            assert told[-1][1] == "failing"
+            assert len(received) == outage
+            assert begun + 40 <= received[-1][0] <= begun + 61
+            assert received[-1][1] == "failing"
             fake._list_errors.clear()
             fake._watch_errors.clear()
             await asyncio.sleep(600)
 
 
 @pytest.mark.parametrize("start", [1010.5302667555535, 3945.0112899127585, 3542.1324412499093])
-async def test_on_unhealthy_at_any_time(start: float):
-    """When rounding makes the silence a little shorter than was waited for, the clock should not stand still for ever."""
-    loop, told, looks = asyncio.get_running_loop(), [], count()
+async def test_rounding_does_not_make_the_unhealthy_timer_spin(start: float):
+    """When rounding leaves the elapsed time just below `unhealthy_after`, it should report once and not busy-loop."""
+    loop, received, clock_reads = asyncio.get_running_loop(), [], count()
 
     def clock() -> float:
-        assert next(looks) < 100, "it looks at the clock again and again"
+        assert next(clock_reads) < 100, "it looks at the clock again and again"
         return loop.time()
 
     await asyncio.sleep(start - loop.time())
     connection = ConnectionStatus(clock=clock, deadline=HOUR)
     connection.last_contact = start
-    options = InformerOptions(on_unhealthy=told.append, unhealthy_after=600)
+    options = InformerOptions(on_unhealthy=received.append, unhealthy_after=600)
     health: Any = lambda: "unhealthy"
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(700):
             await _report_silence(connection, options, health)
-    assert told == ["unhealthy"]
+    assert received == ["unhealthy"]
 
 
-async def test_the_end_while_on_unhealthy_is_busy():
+async def test_stop_cancels_a_running_on_unhealthy():
     """When the informer ends during a call of `on_unhealthy`, it should cancel the call and not wait for it."""
     fake = source()
-    fake.fail_lists(*[REFUSED] * 1000)
+    fake.fail_lists(*[CONNECTION_REFUSED] * 1000)
     options = InformerOptions(on_unhealthy=lambda _: asyncio.sleep(HOUR), unhealthy_after=60)
     async with SharedInformer(fake, options=options):
         await asyncio.sleep(100)
         leaving = asyncio.get_running_loop().time()
     assert asyncio.get_running_loop().time() < leaving + 1
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 # ---------------------------------------------------------------------- options
@@ -472,20 +470,20 @@ async def test_the_end_while_on_unhealthy_is_busy():
         ({"max_backlog": 0}, "max_backlog must be at least 1, not 0"),
     ],
 )
-def test_refused(options: dict, message: str):
-    """When an option makes no sense, it should be refused with its name, its value and what would do."""
+def test_invalid_options_raise_value_error(options: dict, message: str):
+    """When an option is out of range, it should raise a ValueError with its name, its value and the valid values."""
     with pytest.raises(ValueError, match=message):
         InformerOptions(**options)
 
 
-def test_defaults():
-    """When nothing is given, it should suit a controller: a paged list, no resync, no metrics."""
+def test_defaults_use_a_list_without_resync_or_metrics():
+    """When no options are given, it should start with a LIST, never resync and register no metrics."""
     options = InformerOptions()
     assert (options.initial_list, options.resync_period, options.registry) == ("list", None, None)
 
 
-async def test_turns_until_a_handler_is_called(monkeypatch: pytest.MonkeyPatch):
-    """When a single event comes, its handler should be called as soon if the informer's tasks have used up their time slices."""
+async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
+    """When one event arrives after the tasks' time slices have expired, it should need no extra event loop iterations."""
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()
 
@@ -514,7 +512,7 @@ async def test_turns_until_a_handler_is_called(monkeypatch: pytest.MonkeyPatch):
         assert await until_called(expired=True) == at_best
 
 
-def test_source_that_changes_its_description():
+def test_informer_reports_the_current_shard_and_resource_of_its_source():
     """When a source learns its shard or resource after the informer was created, the informer should report them."""
     described = SimpleNamespace(resource=WIDGETS, shard=None)
     informer = SharedInformer(described)

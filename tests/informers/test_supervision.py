@@ -1,4 +1,4 @@
-"""Each internal task of an informer is killed, one at a time: nothing may stand still without a word."""
+"""An informer never stalls silently when one of its internal tasks crashes or is cancelled."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ class Bug(Exception):
     pass
 
 
-def bug(*_: Any, **__: Any) -> Any:
+def crash(*_: Any, **__: Any) -> Any:
     raise Bug("died")
 
 
-async def later_bug(*_: Any, **__: Any) -> Any:
+async def crash_async(*_: Any, **__: Any) -> Any:
     raise Bug("died")
 
 
@@ -37,7 +37,7 @@ def task_named(start: str) -> asyncio.Task[Any]:
     return found[0]
 
 
-class Rig:
+class Harness:
     """An informer with one handler, its source, and the things that can happen to it."""
 
     def __init__(self, **handler: Any) -> None:
@@ -45,8 +45,8 @@ class Rig:
         self.fake.create("a", {"timeout": "1m"})
         self.source = DegradedListerWatcher(self.fake, checks=[TIMEOUT_CHECK])
         self.informer = SharedInformer(self.source, options=InformerOptions(resync_period=600.0))
-        self.told: list[str] = []
-        handler.setdefault("on_change", lambda change: self.told.append(type(change).__name__))
+        self.received: list[str] = []
+        handler.setdefault("on_change", lambda change: self.received.append(type(change).__name__))
         self.registration = self.informer.add_handler(name="rig", **handler)
 
     def change(self) -> None:
@@ -55,18 +55,18 @@ class Rig:
     def fail(self) -> None:
         self.fake.drop_watches(OSError("broken"))
 
-    def go_bad(self) -> None:
+    def create_invalid(self) -> None:
         self.fake.create("bad", {"timeout": "1"})
 
 
-class FrozenError(AssertionError):
+class StillRunningError(AssertionError):
     """The informer went on for an hour as if nothing had happened."""
 
 
 @asynccontextmanager
-async def ending(informer: SharedInformer[Any]) -> AsyncIterator[Callable[[], BaseException]]:
-    """The body is cancelled soon, with a plain exception; `stopped()`, `health` and `changes()` say the same."""
-    told: list[BaseException] = []
+async def expect_failure(informer: SharedInformer[Any]) -> AsyncIterator[Callable[[], BaseException]]:
+    """Run the informer, and assert that it fails and that `stopped()`, `health` and `changes()` report the error."""
+    received: list[BaseException] = []
 
     async def listen() -> None:
         async with informer.changes() as changes:
@@ -80,12 +80,12 @@ async def ending(informer: SharedInformer[Any]) -> AsyncIterator[Callable[[], Ba
             stopped = asyncio.create_task(informer.stopped())
             listener = asyncio.create_task(listen())
             await asyncio.sleep(0.01)
-            yield lambda: told[0]
+            yield lambda: received[0]
             await asyncio.sleep(HOUR)
-            raise FrozenError(f"{informer.health}; {[task.get_name() for task in asyncio.all_tasks()]}")
+            raise StillRunningError(f"{informer.health}; {[task.get_name() for task in asyncio.all_tasks()]}")
     error = raised.value
-    assert not isinstance(error, FrozenError | ExceptionGroup), error
-    told.append(error)
+    assert not isinstance(error, StillRunningError | ExceptionGroup), error
+    received.append(error)
     assert await stopped is error
     with pytest.raises((InformerError, Bug)):
         await listener
@@ -97,37 +97,39 @@ async def ending(informer: SharedInformer[Any]) -> AsyncIterator[Callable[[], Ba
     assert task.cancelling() == 0
 
 
-# What is broken, by what, and what comes upon it.
-DEATHS: dict[str, tuple[str, Callable[..., Any], Callable[[Rig], object]]] = {
-    "the store": ("informer.cache.state.State.apply", bug, Rig.change),
+# The function to patch, its replacement, and the action that makes the informer call it.
+CRASH_POINTS: dict[str, tuple[str, Callable[..., Any], Callable[[Harness], object]]] = {
+    "the store": ("informer.cache.state.State.apply", crash, Harness.change),
     "the store at a relist": (
         "informer.cache.state.StorePendingList.build",
-        later_bug,
-        lambda rig: rig.informer.relist(),
+        crash_async,
+        lambda harness: harness.informer.relist(),
     ),
-    "the fan-out": ("informer.cache.handlers.HandlerRegistry.put", bug, Rig.change),
-    "a queue being filled": ("informer.cache.delta_queue.DeltaQueue.put", bug, Rig.change),
-    "a queue being emptied": ("informer.cache.delta_queue.DeltaQueue.take", bug, Rig.change),
-    "a handler's dispatch": ("informer.cache.handlers.Callbacks.calls", bug, Rig.change),
-    "the count of events": ("informer.health.metrics.Recorder.event", bug, Rig.change),
-    "the count of requests": ("informer.health.metrics.Recorder.request", bug, Rig.fail),
-    "the resync": ("informer.cache.store.Cache.resync", later_bug, lambda _: None),
-    "the connection": ("informer.health.status.ConnectionStatus.failed", bug, Rig.fail),
-    "the state": ("informer.cache.reflector_state.ReflectorState.on_error", bug, Rig.fail),
-    "the backoff": ("informer.cache.backoff.RetryDelays.next", bug, Rig.fail),
-    "the limiter": ("informer.cache.backoff.Limiter.wait", later_bug, Rig.fail),
+    "the fan-out": ("informer.cache.handlers.HandlerRegistry.put", crash, Harness.change),
+    "a queue being filled": ("informer.cache.delta_queue.DeltaQueue.put", crash, Harness.change),
+    "a queue being emptied": ("informer.cache.delta_queue.DeltaQueue.take", crash, Harness.change),
+    "a handler's dispatch": ("informer.cache.handlers.Callbacks.calls", crash, Harness.change),
+    "the count of events": ("informer.health.metrics.Recorder.event", crash, Harness.change),
+    "the count of requests": ("informer.health.metrics.Recorder.request", crash, Harness.fail),
+    "the resync": ("informer.cache.store.Cache.resync", crash_async, lambda _: None),
+    "the connection": ("informer.health.status.ConnectionStatus.failed", crash, Harness.fail),
+    "the state": ("informer.cache.reflector_state.ReflectorState.on_error", crash, Harness.fail),
+    "the backoff": ("informer.cache.backoff.RetryDelays.next", crash, Harness.fail),
+    "the limiter": ("informer.cache.backoff.Limiter.wait", crash_async, Harness.fail),
 }
 
 
-@pytest.mark.parametrize("part", DEATHS)
-async def test_a_part_dies(part: str):
-    """When a part of an informer raises what it never should, the body should end with just that, and all should say so."""
-    where, how, then = DEATHS[part]
-    rig, asked = Rig(), None
+@pytest.mark.parametrize("part", CRASH_POINTS)
+async def test_crash_of_any_component_stops_the_informer(part: str):
+    """When an internal component crashes, it should raise that error from the block and report it through `stopped()`,
+    `health` and `changes()`.
+    """
+    where, how, then = CRASH_POINTS[part]
+    harness, asked = Harness(), None
     with ExitStack() as stack:
-        async with ending(rig.informer) as error:
+        async with expect_failure(harness.informer) as error:
             stack.enter_context(mock.patch(where, how))
-            asked = then(rig)
+            asked = then(harness)
             if asyncio.iscoroutine(asked):
                 asked = asyncio.create_task(asked)
     assert isinstance(error(), Bug)
@@ -146,22 +148,22 @@ TASKS = {
 
 
 @pytest.mark.parametrize("task", TASKS)
-async def test_a_task_is_cancelled_from_outside(task: str):
-    """When somebody cancels a task of the informer, which is not his, the informer should fail visibly, not go on maimed."""
-    rig = Rig()
-    async with ending(rig.informer) as error:
+async def test_cancelling_an_internal_task_fails_the_informer(task: str):
+    """When other code cancels one of the informer's tasks, it should stop with an InformerError."""
+    harness = Harness()
+    async with expect_failure(harness.informer) as error:
         task_named(TASKS[task]).cancel()
     assert isinstance(error(), InformerError)
     assert "cancelled" in str(error())
 
 
-async def test_everything_is_cancelled():
-    """When a program ends by cancelling every task it has, that should be no failure, and the cancellation not be lost."""
-    rig = Rig()
+async def test_cancelling_all_tasks_is_not_a_failure():
+    """When a program cancels all its tasks, it should propagate the cancellation and report no failure."""
+    harness = Harness()
 
     async def main() -> None:
-        async with rig.informer:
-            await rig.informer.wait_for_sync(timeout=10)
+        async with harness.informer:
+            await harness.informer.wait_for_sync(timeout=10)
             await asyncio.sleep(HOUR)
 
     running = asyncio.create_task(main())
@@ -170,94 +172,92 @@ async def test_everything_is_cancelled():
         task.cancel()
     await asyncio.wait([running])
     assert running.cancelled()
-    assert await rig.informer.stopped() is None
-    assert rig.informer.health.state == "stopped"
+    assert await harness.informer.stopped() is None
+    assert harness.informer.health.state == "stopped"
 
 
-async def test_a_plain_handler_cancels_its_own_task():
-    """When a plain handler cancels the task it runs in, it should have failed like any other, and hear of the next change."""
-    told: list[str] = []
+async def test_handler_that_cancels_its_own_task_gets_later_events():
+    """When a synchronous handler cancels the task that runs it, it should still receive later events."""
+    received: list[str] = []
 
     def cancelling(obj: KubeObject) -> None:
-        told.append(obj.name)
+        received.append(obj.name)
         task = asyncio.current_task()
         assert task is not None
         task.cancel()
 
-    rig = Rig(on_change=None, on_add=cancelling)
-    async with rig.informer:
-        await rig.informer.wait_for_sync(timeout=10)
+    harness = Harness(on_change=None, on_add=cancelling)
+    async with harness.informer:
+        await harness.informer.wait_for_sync(timeout=10)
         for _ in range(3):
             await asyncio.sleep(1)
-            rig.change()
+            harness.change()
         await asyncio.sleep(1)
-        assert told == ["a", "new-1", "new-2", "new-3"]
-        assert rig.registration.backlog == 0
+        assert received == ["a", "new-1", "new-2", "new-3"]
+        assert harness.registration.backlog == 0
 
 
-async def test_a_source_is_cancelled_from_within():
-    """When a request ends with a cancellation that nobody asked the informer for, as in a client that is closed under it,
-    it should be tried again.
-    """
-    rig = Rig()
-    async with rig.informer:
-        await rig.informer.wait_for_sync(timeout=10)
+async def test_spurious_cancelled_error_of_a_watch_is_retried():
+    """When a watch raises CancelledError although the informer was not cancelled, it should retry the watch."""
+    harness = Harness()
+    async with harness.informer:
+        await harness.informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
-        rig.fake.drop_watches(asyncio.CancelledError())  # type: ignore[arg-type]  # no Exception, which is the point
+        harness.fake.drop_watches(asyncio.CancelledError())  # type: ignore[arg-type]  # no Exception, which is the point
         await asyncio.sleep(0.01)
-        assert rig.informer.health.state == "failing"
-        rig.change()
+        assert harness.informer.health.state == "failing"
+        harness.change()
         await asyncio.sleep(60)
-        assert names(rig.informer.lister.list()) == ["a", "new-1"]
-        assert rig.informer.health.state == "live"
+        assert names(harness.informer.lister.list()) == ["a", "new-1"]
+        assert harness.informer.health.state == "live"
 
 
-async def test_the_reminders_die(caplog: pytest.LogCaptureFixture):
-    """When the reminders of bad objects fail, that should be logged at once, health should say so, and they should go on."""
-    rig = Rig()
-    rig.go_bad()
+async def test_failing_quarantine_reminders_are_reported_and_resume(caplog: pytest.LogCaptureFixture):
+    """When the periodic log reminders of invalid objects crash, it should log that, report `failing` and resume them."""
+    harness = Harness()
+    harness.create_invalid()
     caplog.set_level(logging.INFO, logger="informer")
-    async with rig.informer:
-        await rig.informer.wait_for_sync(timeout=10)
+    async with harness.informer:
+        await harness.informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
-        with mock.patch("informer.degraded.quarantine_log.QuarantineLog.log_due", bug):
+        with mock.patch("informer.degraded.quarantine_log.QuarantineLog.log_due", crash):
             await asyncio.sleep(400)
             lines = [record for record in caplog.records if "reminders" in record.getMessage()]
             assert lines
             assert lines[0].exc_info is not None
             assert lines[0].exc_info[0] is Bug
             assert len(lines) < 10
-            assert rig.informer.health.state == "failing"
-            assert "reminders" in (rig.informer.health.last_error or "")
+            assert harness.informer.health.state == "failing"
+            assert "reminders" in (harness.informer.health.last_error or "")
         caplog.clear()
         await asyncio.sleep(700)
-        assert rig.informer.health.state == "live"
+        assert harness.informer.health.state == "live"
         assert [record for record in caplog.records if "bad still cannot be read" in record.getMessage()]
 
 
-async def test_the_task_of_the_reminders_is_cancelled(caplog: pytest.LogCaptureFixture):
-    """When somebody cancels the task of the reminders, the watch should not be held up, and the next one remind again."""
-    rig = Rig()
-    rig.go_bad()
-    async with rig.informer:
-        await rig.informer.wait_for_sync(timeout=10)
+async def test_cancelled_quarantine_reminders_resume(caplog: pytest.LogCaptureFixture):
+    """When the task that logs reminders of invalid objects is cancelled, it should keep watching and resume them later."""
+    harness = Harness()
+    harness.create_invalid()
+    async with harness.informer:
+        await harness.informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
         caplog.clear()
         task_named("reminders").cancel()
         await asyncio.sleep(1)
         assert [record for record in caplog.records if "reminders" in record.getMessage()]
-        rig.change()
+        harness.change()
         await asyncio.sleep(1300)
-        assert names(rig.informer.lister.list()) == ["a", "new-2"]
+        assert names(harness.informer.lister.list()) == ["a", "new-2"]
         assert [record for record in caplog.records if "bad still cannot be read" in record.getMessage()]
 
 
-async def test_everything_is_cancelled_the_reminders_first(caplog: pytest.LogCaptureFixture):
-    """When all tasks are cancelled, as at the end of `asyncio.run`, nothing should be said of the reminders."""
-    rig = Rig()
+async def test_cancelling_all_tasks_logs_no_reminder_failure(caplog: pytest.LogCaptureFixture):
+    """When all tasks are cancelled, the quarantine's reminder task first, it should log nothing about that task."""
+    harness = Harness()
 
     async def program() -> None:
-        async with rig.informer:
+        async with harness.informer:
             await asyncio.sleep(HOUR)
 
     running = asyncio.create_task(program())
@@ -270,29 +270,29 @@ async def test_everything_is_cancelled_the_reminders_first(caplog: pytest.LogCap
     assert "reminders" not in caplog.text
 
 
-async def test_the_thread_of_a_handler_is_gone():
+async def test_shutdown_of_a_handler_thread_fails_the_informer():
     """When the thread of a handler takes no more calls, the informer should fail, since that handler would miss changes."""
-    rig = Rig(in_thread=True)
-    async with ending(rig.informer) as error:
-        thread = rig.informer._handlers.registered[0]._thread
+    harness = Harness(in_thread=True)
+    async with expect_failure(harness.informer) as error:
+        thread = harness.informer._handlers.registered[0]._thread
         assert thread is not None
         thread.shutdown(wait=False)
-        rig.change()
+        harness.change()
     assert "shutdown" in str(error())
 
 
-async def test_no_thread_can_be_started():
+async def test_failure_to_start_a_handler_thread_fails_the_informer():
     """When the system has no thread left for a handler, the informer should fail."""
-    rig = Rig()
-    async with ending(rig.informer) as error:
-        rig.informer.add_handler(on_change=print, in_thread=True)
+    harness = Harness()
+    async with expect_failure(harness.informer) as error:
+        harness.informer.add_handler(on_change=print, in_thread=True)
         with mock.patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread")):
             await asyncio.sleep(0.01)
     assert "can't start new thread" in str(error())
 
 
-async def test_one_of_several_in_a_factory():
-    """When a part of one informer of a factory dies, the factory's body should end with that, and every informer with it."""
+async def test_crash_of_one_informer_stops_all_in_the_factory():
+    """When one informer of a factory crashes, it should stop every informer and raise that error from the block."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         factory = InformerFactory(client, options=InformerOptions(resync_period=600.0))
         with pytest.raises(Bug):
@@ -300,15 +300,15 @@ async def test_one_of_several_in_a_factory():
                 dying = factory.informer(WIDGETS)
                 other = factory.informer(WIDGETS, namespace="other")
                 await factory.wait_for_sync(timeout=10)
-                dying.scopes[""].cache.resync = later_bug  # type: ignore[method-assign]
+                dying.scopes[""].cache.resync = crash_async  # type: ignore[method-assign]
                 await asyncio.sleep(HOUR)
         assert isinstance(await dying.stopped(), Bug)
         assert await other.stopped() is None
         assert dying.health.state == other.health.state == "stopped"
 
 
-async def test_one_of_several_is_cancelled():
-    """When the task of one informer of a factory is cancelled from outside, the factory should end and say which."""
+async def test_cancelling_one_informer_fails_the_factory():
+    """When other code cancels one informer's task, it should stop the factory with an error that names the informer."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         factory = InformerFactory(client)
         with pytest.raises(InformerError, match=r"widgets.*cancelled"):

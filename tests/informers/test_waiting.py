@@ -16,14 +16,14 @@ from informer import (
     SyncError,
 )
 from informer.testing import FakeApiServer, FakeListerWatcher
-from tests.informers.failing import FORBIDDEN, HOUR, REFUSED, WAITS, nothing_left
+from tests.informers.failing import CONNECTION_REFUSED, FORBIDDEN, HOUR, WAITS, assert_no_leaked_tasks
 from tests.support import WIDGETS, degraded, source
 
 
-async def test_sync_in_time():
-    """When the first list comes, waiting should return, for everybody, also later and after the end."""
+async def test_wait_for_sync_returns_for_all_callers_once_synced():
+    """When the first list succeeds, it should return from every `wait_for_sync`, even one called after the stop."""
     fake = source("a")
-    fake.fail_lists(REFUSED, REFUSED)
+    fake.fail_lists(CONNECTION_REFUSED, CONNECTION_REFUSED)
     async with SharedInformer(fake) as informer:
         await asyncio.gather(*(informer.wait_for_sync(timeout=60) for _ in range(3)))
         await informer.wait_for_sync(timeout=0)
@@ -31,8 +31,8 @@ async def test_sync_in_time():
     await informer.wait_for_sync(timeout=1)
 
 
-async def test_sync_not_in_time():
-    """When the server has troubles that may pass, waiting should end in time and say with what."""
+async def test_sync_timeout_reports_the_last_error():
+    """When transient errors outlast the timeout, it should raise a SyncError with the last error and keep retrying."""
     fake = source("a")
     busy = ApiError("come back later", status=503, reason="ServiceUnavailable")
     fake.fail_lists(*[busy] * 5)
@@ -46,13 +46,11 @@ async def test_sync_not_in_time():
 
 
 @pytest.mark.parametrize("status", [400, 401, 403, 405, 422])
-async def test_a_refusal_ends_the_wait(status: int):
-    """When three refusals in a row since the call come that no waiting fixes, it should raise with the reason, long before the
-    timeout; and anew for a later call.
-    """
+async def test_three_permanent_errors_fail_the_wait_early(status: int):
+    """When three consecutive lists get a permanent 4xx during one wait, it should raise SyncError before the timeout."""
     fake = source("a")
-    refusal = ApiError("no", status=status)
-    fake.fail_lists(*[refusal] * 9)
+    rejection = ApiError("no", status=status)
+    fake.fail_lists(*[rejection] * 9)
     async with SharedInformer(fake) as informer:
         await asyncio.sleep(3)
         for _ in range(2):
@@ -60,20 +58,20 @@ async def test_a_refusal_ends_the_wait(status: int):
             with pytest.raises(SyncError, match=f"widgets.*{status}: no$") as caught:
                 await informer.wait_for_sync(timeout=HOUR)
             assert fake.count("list") - before == 3
-            assert caught.value.__cause__ is refusal
+            assert caught.value.__cause__ is rejection
         await informer.wait_for_sync(timeout=600)
 
 
-async def test_a_kind_that_comes_later():
-    """When a kind does not exist yet and there is a timeout, it should be waited for: its CRD may come."""
+async def test_wait_with_a_timeout_tolerates_404():
+    """When lists get 404 and the wait has a timeout, it should keep waiting, because the CRD may still be installed."""
     fake = source("a")
     fake.fail_lists(*[ApiError("the server could not find the requested resource", status=404)] * 6)
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=600)
 
 
-async def test_sync_without_an_answer():
-    """When nothing came yet, waiting should say so."""
+async def test_sync_timeout_says_that_the_server_has_not_responded():
+    """When the first list is still pending at the timeout, it should say so in the SyncError."""
 
     class Silent(FakeListerWatcher):
         async def list(self, options, /):
@@ -85,8 +83,8 @@ async def test_sync_without_an_answer():
             await informer.wait_for_sync(timeout=5)
 
 
-async def test_sync_over_http():
-    """When a real server refuses a LIST, the error should say status, reason, verb and resource."""
+async def test_sync_error_names_status_verb_and_resource():
+    """When a LIST over HTTP is forbidden, it should name the status, reason, verb and resource in the SyncError."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         server.forbid(WIDGETS, "list")
         async with SharedInformer(ApiListerWatcher(client, WIDGETS)) as informer:
@@ -96,14 +94,14 @@ async def test_sync_over_http():
                 await informer.wait_for_sync()
             server.allow(WIDGETS)
             await informer.wait_for_sync(timeout=600)
-    nothing_left()
+    assert_no_leaked_tasks()
 
 
 @pytest.mark.parametrize("status", [400, 401, 403, 404, 405, 422])
-async def test_without_a_timeout_refusals_end_the_hope(status: int):
-    """When nothing but waiting is wanted and three refusals in a row come that it cannot mend, it should raise."""
+async def test_three_permanent_errors_fail_a_wait_without_timeout(status: int):
+    """When a wait has no timeout and three consecutive lists get a permanent 4xx, including 404, it should raise."""
     fake = source("a")
-    fake.fail_lists(REFUSED, REFUSED, *[ApiError("no", status=status)] * 4)
+    fake.fail_lists(CONNECTION_REFUSED, CONNECTION_REFUSED, *[ApiError("no", status=status)] * 4)
     async with SharedInformer(fake) as informer:
         with pytest.raises(SyncError, match=str(status)):
             await informer.wait_for_sync()
@@ -111,22 +109,24 @@ async def test_without_a_timeout_refusals_end_the_hope(status: int):
         await informer.wait_for_sync(timeout=600)
 
 
-async def test_without_a_timeout_one_refusal_among_failures_is_nothing():
-    """When a refusal comes among failures that pass, as from a server that is starting, it should go on waiting."""
+async def test_occasional_403_does_not_fail_a_wait_without_timeout():
+    """When 403s are interspersed with connection errors, as from a starting server, it should keep waiting."""
     fake = source("a")
-    fake.fail_lists(REFUSED, REFUSED, REFUSED, FORBIDDEN, FORBIDDEN, REFUSED, FORBIDDEN)
+    fake.fail_lists(
+        CONNECTION_REFUSED, CONNECTION_REFUSED, CONNECTION_REFUSED, FORBIDDEN, FORBIDDEN, CONNECTION_REFUSED, FORBIDDEN
+    )
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync()
 
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
-async def test_not_started(wait):
-    """When it was never started, waiting should raise at once, since it would never end."""
+async def test_waiting_on_an_unstarted_informer_raises(wait):
+    """When the informer was never started, it should raise InformerError instead of waiting forever."""
     with pytest.raises(InformerError, match=r"widgets.* not (started|running)"):
         await wait(SharedInformer(source()))
 
 
-async def test_wait_for_version():
+async def test_wait_for_version_returns_after_a_list_event_or_bookmark():
     """When a version is awaited, it should return as soon as the store has it, by event, list or bookmark."""
     fake = source("a")
     async with SharedInformer(fake) as informer:
@@ -144,8 +144,8 @@ async def test_wait_for_version():
         await waiting
 
 
-async def test_wait_for_version_in_vain():
-    """When the version does not come, it should raise TimeoutError with both versions; ValueError for one without order."""
+async def test_wait_for_version_raises_on_timeout_or_a_malformed_version():
+    """When the resourceVersion never arrives or is malformed, it should raise TimeoutError or ValueError respectively."""
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -157,8 +157,8 @@ async def test_wait_for_version_in_vain():
                 await informer.wait_for_version(version, timeout=1)
 
 
-async def test_wait_until():
-    """When a state of one object is waited for, the object in that state should be returned, however short it lasted."""
+async def test_wait_until_returns_even_a_transient_matching_state():
+    """When an object satisfies the predicate, however briefly, it should return the object in that state."""
     fake = source("a")
     async with SharedInformer(fake) as informer:
         early = asyncio.create_task(informer.wait_until("default/a", lambda obj: obj is not None, timeout=10))
@@ -176,8 +176,8 @@ async def test_wait_until():
 
 
 @pytest.mark.parametrize("how", ["watch", "relist", "recreated"])
-async def test_wait_until_it_is_gone(how: str):
-    """When an object is deleted, waiting for that should end with None, also when a list tells it, or another took its name."""
+async def test_wait_until_detects_deletion_and_replacement(how: str):
+    """When a watch or relist finds the object deleted or recreated, it should return None or the new object."""
     fake = source("a", "b")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -197,8 +197,8 @@ async def test_wait_until_it_is_gone(how: str):
         assert (found is None) == (how != "recreated")
 
 
-async def test_wait_until_in_vain():
-    """When the state does not come, the error should say what there is instead: nothing, another state, an unreadable object."""
+async def test_wait_until_timeout_describes_the_current_state():
+    """When `wait_until` times out, it should say whether the object exists, is missing or is quarantined."""
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
     async with SharedInformer(degraded(fake)) as informer:
@@ -219,8 +219,8 @@ async def test_wait_until_in_vain():
         await waiting
 
 
-async def test_wait_until_with_a_coroutine_function():
-    """When the predicate is a coroutine function, it should be refused, and not taken for true at once."""
+async def test_wait_until_rejects_a_coroutine_function():
+    """When the predicate is a coroutine function, it should raise TypeError instead of treating its result as true."""
 
     async def ready(_: KubeObject | None) -> bool:
         return False
@@ -242,8 +242,8 @@ async def test_wait_until_propagates_a_timeout_error_of_the_predicate(seconds: f
             await informer.wait_until("default/a", ready, timeout=seconds)
 
 
-async def test_wait_until_with_a_bug_in_the_predicate():
-    """When the predicate raises, now or at a later state, that should reach the one who waits, and not the informer."""
+async def test_predicate_error_reaches_only_the_caller_of_wait_until():
+    """When the predicate raises, at once or on a later event, it should raise in the caller and keep the informer live."""
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)

@@ -30,7 +30,7 @@ def _nothing_logged_yet(monkeypatch) -> None:
     monkeypatch.setattr(logs, "_last_logged", {})
 
 
-async def test_restart() -> None:
+async def test_wait_survives_a_server_restart_and_compaction() -> None:
     """When the Job completes while the server is down, and its history is lost, it should still succeed."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=None)
@@ -43,7 +43,7 @@ async def test_restart() -> None:
 
 
 @pytest.mark.parametrize(("seconds", "noticed_after"), [(None, 75), (30, 30)])
-async def test_dead_connection(seconds, noticed_after) -> None:
+async def test_wait_survives_a_dead_connection(seconds, noticed_after) -> None:
     """When the connection dies silently, it should succeed on a new connection, or by the list at the timeout."""
     async with serving_a_job() as (server, api):
         began = now()
@@ -54,8 +54,8 @@ async def test_dead_connection(seconds, noticed_after) -> None:
         assert now() - began == pytest.approx(noticed_after, abs=1)
 
 
-async def test_down_at_the_timeout() -> None:
-    """When the server is down at the timeout, it should say that it could not look, and not that the Job is running."""
+async def test_outage_at_the_timeout_raises_sync_error() -> None:
+    """When the server is down at the timeout, it should raise SyncError instead of reporting the Job as still running."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=3)
         await server.stop()
@@ -64,7 +64,7 @@ async def test_down_at_the_timeout() -> None:
                 await wait
 
 
-async def test_no_response() -> None:
+async def test_unresponsive_server_fails_ten_seconds_after_the_timeout() -> None:
     """When the server never responds, it should give up ten seconds after the timeout."""
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), faults.NoAnswer(End.STALL), times=None)
@@ -74,7 +74,7 @@ async def test_no_response() -> None:
         assert now() - began == pytest.approx(30, abs=0.1)
 
 
-async def test_timeout_shorter_than_a_list() -> None:
+async def test_timeout_shorter_than_a_list_still_checks_once() -> None:
     """When the timeout is shorter than the server's latency, it should still check the object once."""
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), faults.Delay(2), times=None)
@@ -83,7 +83,7 @@ async def test_timeout_shorter_than_a_list() -> None:
 
 
 @pytest.mark.parametrize(("seconds", "lists"), [(4, 1), (30, 2)])
-async def test_cost_of_a_timeout(seconds, lists) -> None:
+async def test_timeout_relists_only_after_an_idle_watch(seconds, lists) -> None:
     """When the timeout expires, it should list again only if the server has been silent for some seconds."""
     async with serving_a_job() as (server, api):
         with pytest.raises(TimeoutError):
@@ -91,8 +91,8 @@ async def test_cost_of_a_timeout(seconds, lists) -> None:
         assert (len(server.lists()), len(server.watches())) == (lists, 1)
 
 
-async def test_unauthorized_at_the_timeout() -> None:
-    """When the token has expired during the watch, it should repeat the list at the timeout."""
+async def test_final_list_is_retried_after_401() -> None:
+    """When the final list at the timeout gets a 401, it should retry that list."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=30)
         server.faults.add(match("list"), faults.Answer(401, {"kind": "Status", "code": 401}))
@@ -113,7 +113,7 @@ def busy(code=429, retry_after=1, message="storage is (re)initializing"):
         ([busy(), faults.status_answer(401, "Unauthorized", "expired"), busy()], 2),
     ],
 )
-async def test_busy_at_the_timeout(responses, seconds) -> None:
+async def test_final_list_honors_retry_after(responses, seconds) -> None:
     """When the server asks for the final list to be retried, it should retry after each requested delay."""
     async with serving_a_job() as (server, api):
         set_status(server, COMPLETE)
@@ -136,7 +136,7 @@ async def test_busy_at_the_timeout(responses, seconds) -> None:
         (busy(message="storage is (re)initializing: failed to decrypt"), 1),
     ],
 )
-async def test_busy_for_too_long(response, lists) -> None:
+async def test_final_list_fails_when_no_retry_can_succeed_in_time(response, lists) -> None:
     """When no retry can succeed within the limit of the final list, it should report the server's error at once."""
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), response, times=None)
@@ -148,7 +148,7 @@ async def test_busy_for_too_long(response, lists) -> None:
         assert len(server.lists()) == lists
 
 
-async def test_slow_condition() -> None:
+async def test_slow_condition_skips_to_the_current_state_at_the_timeout() -> None:
     """When changes queue up behind a slow condition, it should skip to the current state at the timeout."""
 
     async def slowly(obj):
@@ -165,7 +165,7 @@ async def test_slow_condition() -> None:
         assert now() - began == pytest.approx(30, abs=1)
 
 
-async def test_rejected() -> None:
+async def test_forbidden_or_unknown_resource_fails_within_seconds() -> None:
     """When the list is forbidden or the resource is unknown, it should fail within seconds and name the cause."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS)
@@ -180,8 +180,8 @@ async def test_rejected() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("client", ["connect", "own"])
-async def test_many(client, tmp_path, caplog) -> None:
-    """When 200 waits share a client through an outage, it should serve them and others, and log the outage once."""
+async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tmp_path, caplog) -> None:
+    """When 200 waits share a client through an outage, it should finish all, block no other request, and log it once."""
     registry = prometheus_client.CollectorRegistry()
     async with serving_a_job() as (server, own), connect(server.kubeconfig(tmp_path / "config")) as connected:
         api = own if client == "own" else connected
@@ -209,8 +209,8 @@ async def test_many(client, tmp_path, caplog) -> None:
     assert [record.levelname for record in caplog.records] == ["WARNING"] * 2, "the failure and the recovery"
 
 
-async def test_logs_of_others(caplog) -> None:
-    """When a wait has logged an outage, it should suppress neither an informer's records nor any at the level DEBUG."""
+async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None:
+    """When waits repeat a warning within a minute, it should suppress it, but not at DEBUG level or for an informer."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS)
         for level, expected in ((logging.WARNING, 1), (logging.WARNING, 0), (logging.DEBUG, 1)):

@@ -13,7 +13,7 @@ from tests.waits.objects import COMPLETE, begin, job, now, serving_a_job, set_st
 
 
 @pytest.mark.parametrize("after", [1, pytest.param(3600, marks=pytest.mark.long)])
-async def test_steady_pace(after, caplog) -> None:
+async def test_polling_notices_success_within_five_seconds(after, caplog) -> None:
     """When watching is forbidden, it should notice a success within five seconds, however long it has waited."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
@@ -31,7 +31,7 @@ async def test_steady_pace(after, caplog) -> None:
     assert caplog.records == []
 
 
-async def test_each_state_once() -> None:
+async def test_unchanged_state_is_not_evaluated_again() -> None:
     """When a list shows no change, it should not call the condition again."""
     calls = itertools.count()
     async with serving_a_job() as (server, api):
@@ -43,7 +43,7 @@ async def test_each_state_once() -> None:
         await waiting
 
 
-async def test_success_between_two_lists() -> None:
+async def test_success_after_the_last_poll_is_found_at_the_timeout() -> None:
     """When the Job completes after the last periodic list, it should succeed at the timeout."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
@@ -52,7 +52,7 @@ async def test_success_between_two_lists() -> None:
         await waiting
 
 
-async def test_creation_and_deletion() -> None:
+async def test_polling_detects_creation_and_deletion() -> None:
     """When an object is created or deleted, it should see that in the next list."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
@@ -66,8 +66,8 @@ async def test_creation_and_deletion() -> None:
             await old
 
 
-async def test_permissions_change() -> None:
-    """When all permissions are revoked it should not report a plain timeout, and when they return it should watch."""
+async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
+    """When RBAC permissions are revoked, it should report the 403 at the timeout, and watch once they are granted."""
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
         short, long = await begin(api, timeout=60), await begin(api, timeout=None)

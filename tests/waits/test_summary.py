@@ -82,12 +82,12 @@ def restarted(*, ready, **state):
         ),
     ],
 )
-def test_summary(parts, expected) -> None:
+def test_summary_names_what_blocks_the_object(parts, expected) -> None:
     """When an object is held up, it should name the cause in one line."""
     assert summary(**parts) == expected
 
 
-def test_recovered_container() -> None:
+def test_summary_omits_the_crash_of_a_recovered_container() -> None:
     """When a container is Ready again after a crash, it should not mention the crash."""
     assert "exited" not in summary(**restarted(ready=True, running={}))
 
@@ -96,21 +96,21 @@ def test_recovered_container() -> None:
     ("spec", "updated", "ready", "blocked"),
     [({}, 1, 1, True), ({}, 2, 1, False), ({}, 1, 2, False), ({"podManagementPolicy": "Parallel"}, 1, 1, False)],
 )
-def test_blocked_stateful_set(spec, updated, ready, blocked) -> None:
+def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, blocked) -> None:
     """When a pod that is not Ready blocks the update of a StatefulSet, it should say that the pod must be deleted."""
     status = {"replicas": 2, "updatedReplicas": updated, "readyReplicas": ready}
     assert ("delete the broken pod" in summary(kind="StatefulSet", spec=spec, status=status)) == blocked
 
 
 @pytest.mark.parametrize(("partition", "updated", "named"), [(2, 2, True), (2, 3, False), (0, 2, False), (3, 2, False)])
-def test_pod_below_the_partition(partition, updated, named) -> None:
+def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named) -> None:
     """When a rollback may have left a pod below the partition, it should say how to replace that pod."""
     spec = {"updateStrategy": {"rollingUpdate": {"partition": partition}}}
     status = {"replicas": 3, "updatedReplicas": updated, "currentRevision": "a", "updateRevision": "a"}
     assert ("lower the partition" in summary(kind="StatefulSet", spec=spec, status=status)) == named
 
 
-def test_sensitive() -> None:
+def test_summary_of_a_sensitive_resource_omits_the_status() -> None:
     """When the resource is sensitive, it should quote nothing from the status."""
     assert "hunter2" not in summary(SECRETS, status={"phase": "hunter2"})
 
@@ -124,7 +124,7 @@ JSON = st.recursive(
 
 
 @given(JSON, JSON)
-def test_any_shape(spec, status) -> None:
+def test_status_of_any_shape_does_not_raise(spec, status) -> None:
     """When a custom resource has a status of any shape, neither the summary nor `has_condition` should fail."""
     assert summary(spec=spec, status=status).isprintable()
     assert conditions.has_condition("Ready")({"spec": spec, "status": status}) in {True, False}

@@ -27,7 +27,7 @@ class Run:
     status: Progress
 
 
-async def test_success() -> None:
+async def test_completed_job_is_returned_after_one_list_and_watch() -> None:
     """When the Job completes, it should return that state, at the cost of one list and one watch of that Job."""
     async with serving_a_job() as (server, api):
         server.create(JOBS, job("other", FAILED))
@@ -42,7 +42,7 @@ async def test_success() -> None:
         await server.wait_until(lambda: not server.open_watches())
 
 
-async def test_failure() -> None:
+async def test_failed_job_raises_a_picklable_wait_error() -> None:
     """When the Job fails, it should raise at once, with the reason and the state, in an error that can be pickled."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api)
@@ -54,15 +54,15 @@ async def test_failure() -> None:
 
 
 @pytest.mark.parametrize("seconds", [None, 600, 0])
-async def test_missing(seconds) -> None:
-    """When the object does not exist, it should say so at once."""
+async def test_missing_object_raises_not_found(seconds) -> None:
+    """When the object does not exist, it should raise a WaitError that suggests `wait_for_creation=True`."""
     async with serving_a_job() as (_, api):
         with pytest.raises(WaitError, match="wait_for_creation=True") as raised:
             await wait_for(api, JOBS, "typo", conditions.job_succeeded, namespace="shop", timeout=seconds)
     assert (raised.value.reason, raised.value.object) == ("NotFound", None)
 
 
-async def test_creation() -> None:
+async def test_wait_for_creation_defers_the_condition() -> None:
     """When the caller waits for the creation, it should not call the condition until the object exists."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, lambda obj: obj.name, "later", wait_for_creation=True, recheck_period=0.1)
@@ -75,7 +75,7 @@ async def test_creation() -> None:
 
 @pytest.mark.parametrize("missed", [False, True], ids=["watched", "missed"])
 @pytest.mark.parametrize("recreated", [False, True], ids=["deleted", "recreated"])
-async def test_deleted(missed, recreated) -> None:
+async def test_deleted_job_raises_even_if_it_is_recreated(missed, recreated) -> None:
     """When the Job is deleted, it should raise, even if a successful Job takes its name and the watch misses that."""
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
@@ -91,8 +91,8 @@ async def test_deleted(missed, recreated) -> None:
     assert ("final state is unknown" in str(raised.value)) == missed
 
 
-async def test_recreated_before_the_last_list() -> None:
-    """When only the list at the timeout shows that the Job was replaced, it should not take the new Job for the old."""
+async def test_replacement_found_by_the_final_list_raises() -> None:
+    """When only the final list at the timeout shows that the Job was recreated, it should raise WaitError."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=30)
         with server.drop_events():
@@ -102,7 +102,7 @@ async def test_recreated_before_the_last_list() -> None:
             await waiting
 
 
-async def test_state_before_a_deletion() -> None:
+async def test_success_just_before_a_deletion_is_not_missed() -> None:
     """When a Job completes and is deleted while a slow condition runs, it should still see the success."""
 
     async def slowly(obj):
@@ -116,7 +116,7 @@ async def test_state_before_a_deletion() -> None:
         assert (await waiting).name == "migrate"
 
 
-async def test_final_state() -> None:
+async def test_state_in_the_delete_event_can_meet_the_condition() -> None:
     """When only the state in the deletion event meets the condition, it should succeed."""
     async with serving_a_job() as (server, api):
         version = server.resource_version
@@ -126,7 +126,7 @@ async def test_final_state() -> None:
 
 
 @pytest.mark.parametrize("seconds", [0, -3])
-async def test_look_once(seconds) -> None:
+async def test_non_positive_timeout_lists_once_without_watching(seconds) -> None:
     """When the timeout is not positive, it should list once and not watch."""
     async with serving_a_job() as (server, api):
         with pytest.raises(TimeoutError, match="after 0 s: active=1"):
@@ -136,8 +136,8 @@ async def test_look_once(seconds) -> None:
         assert [one.verb for one in server.requests] == ["list", "list"]
 
 
-async def test_recheck() -> None:
-    """When a condition depends on something else, it should be called periodically, and may end the wait."""
+async def test_recheck_period_reevaluates_the_condition_without_requests() -> None:
+    """When `recheck_period` is set, it should call the condition at that interval without additional requests."""
     calls = []
 
     def cancelled(_):
@@ -154,7 +154,7 @@ async def test_recheck() -> None:
 
 
 @pytest.mark.parametrize("error", [TimeoutError("mine"), KeyError("status")], ids=repr)
-async def test_exception_of_the_condition(error) -> None:
+async def test_exception_of_the_condition_propagates_unchanged(error) -> None:
     """When the condition raises, it should raise that very exception."""
 
     def broken(_):
@@ -166,8 +166,8 @@ async def test_exception_of_the_condition(error) -> None:
     assert raised.value is error
 
 
-async def test_models() -> None:
-    """When a model is given, the condition and the caller should get instances, and an unfit object should raise."""
+async def test_model_decodes_the_object_or_raises_quarantined_error() -> None:
+    """When a model is given, it should pass and return instances, and raise QuarantinedError for an invalid object."""
     async with serving_a_job() as (server, api):
         theirs = await begin(api, model=V1Job)
         ours = await begin(api, lambda run: run.status.active == 2, model=Run)
@@ -183,8 +183,8 @@ async def test_models() -> None:
                 await wait_for(api, JOBS, "migrate", bool, model=Run, namespace="shop", timeout=seconds)
 
 
-async def test_malformed() -> None:
-    """When the object is not valid JSON, a wait for its deletion should raise, and not take it for deleted."""
+async def test_malformed_object_is_not_reported_as_deleted() -> None:
+    """When the object is not valid JSON, it should raise QuarantinedError from `wait_for_deletion`."""
     async with serving_a_job() as (server, api):
         raw = b'{"metadata":{"name":"bad","namespace":"shop","uid":"1","resourceVersion":"1"},"spec":tru}'
         server.put_raw(JOBS, "bad", raw, namespace="shop")
@@ -206,7 +206,7 @@ async def test_malformed() -> None:
     ids=["malformed without a UID", "unreadable UID"],
 )
 @pytest.mark.parametrize("for_deletion", [True, False])
-async def test_unreadable_uid(for_deletion, raw, error, message, moment) -> None:
+async def test_unreadable_uid_is_not_mistaken_for_a_replacement(for_deletion, raw, error, message, moment) -> None:
     """When the UID of the object cannot be read, it should not take the object for a replacement."""
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
@@ -229,14 +229,14 @@ async def test_unreadable_uid(for_deletion, raw, error, message, moment) -> None
             await waiting
 
 
-async def test_dict_as_model() -> None:
+async def test_dict_as_model_raises_type_error() -> None:
     """When `model=dict` is passed, the error should say to omit it, and that only informers take `decode=`."""
     async with serving_a_job() as (_, api):
         with pytest.raises(TypeError, match=r"decode= to an informer.*omit model="):
             await wait_for(api, JOBS, "migrate", bool, model=dict, namespace="shop", timeout=0)
 
 
-async def test_cancelled() -> None:
+async def test_cancellation_leaks_no_watch_or_task() -> None:
     """When the caller is cancelled, it should leave no watch and no task."""
     async with serving_a_job() as (server, api):
         before = asyncio.all_tasks()
@@ -280,7 +280,7 @@ async def test_cancelled() -> None:
     ],
     ids=lambda value: next(iter(value)) if isinstance(value, dict) else "",
 )
-async def test_mistakes(wrong, error, text) -> None:
+async def test_invalid_arguments_raise_at_once(wrong, error, text) -> None:
     """When an argument is wrong, it should say so at once instead of waiting or succeeding."""
     given = {"resource": JOBS, "name": "migrate", "condition": conditions.job_succeeded}
     given |= {"namespace": "shop", "timeout": 600, **wrong}
@@ -289,7 +289,7 @@ async def test_mistakes(wrong, error, text) -> None:
             await wait_for(api, given.pop("resource"), given.pop("name"), given.pop("condition"), **given)
 
 
-async def test_deletion() -> None:
+async def test_wait_for_deletion_waits_for_finalizers_and_names_them() -> None:
     """When an object has a finalizer, it should wait until the object is gone, and name the finalizer at a timeout."""
     async with serving_a_job(finalizers=["example.test/hold"]) as (server, api):
         with pytest.raises(TimeoutError, match="still exists after 3 s: nobody has deleted it"):
@@ -304,7 +304,7 @@ async def test_deletion() -> None:
         await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=0)
 
 
-async def test_deletion_of_a_replaced_object() -> None:
+async def test_wait_for_deletion_returns_when_the_object_is_replaced() -> None:
     """When another object has taken the name, before or during the wait, it should return."""
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
@@ -320,7 +320,7 @@ async def test_deletion_of_a_replaced_object() -> None:
 
 
 @pytest.mark.parametrize("template", ["{uid}\n", "'{uid}'", '"{uid}"', "migrate"])
-async def test_malformed_uid(template) -> None:
+async def test_malformed_uid_raises_value_error(template) -> None:
     """When `uid` is kubectl's raw output or the name, it should raise instead of reporting the object as deleted."""
     async with serving_a_job() as (server, api):
         uid = template.format(uid=server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"])
