@@ -132,7 +132,7 @@ def test_match_expressions_follow_kubernetes_semantics(
 
 
 def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
-    """When PDBs and pods come as a client's models, they should be understood the same."""
+    """When PDBs and pods are a Kubernetes client's models, it should read them like dicts."""
     selector = V1LabelSelector(match_expressions=[V1LabelSelectorRequirement(key="app", operator="In", values=["web"])])
     world.index.set(
         V1PodDisruptionBudget(
@@ -175,7 +175,7 @@ def test_valid_namespace_is_accepted() -> None:
 
 
 def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
-    """When PDBs and pods are objects of the informer package, they should be understood without it being imported."""
+    """When PDBs and pods are `KubeObject` instances, it should read them like dicts."""
     objects = pytest.importorskip("informer.core.objects")
     import json
 
@@ -214,7 +214,7 @@ def test_stale_blocking_status_is_unknown() -> None:
 
 
 def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
-    """When a PDB exists that cannot be read, nothing should be claimed about its namespace until it is fixed."""
+    """When a PDB is quarantined, it should make no prediction for that namespace until the PDB is fixed."""
 
     class Entry:
         key = "default/broken"
@@ -313,7 +313,7 @@ def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
     ids=["stale", "negative", "no status"],
 )
 def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When the status does not belong to the spec, its allowed disruptions should not be believed."""
+    """When a PDB's status is stale, missing or has a negative `disruptionsAllowed`, it should wake no key."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(changed)
@@ -340,7 +340,7 @@ def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
 
 
 def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
-    """When the rejection is faster than the watch, the PDB that appears later should wake the key anyway."""
+    """When an eviction is rejected before the watch delivers the PDB, that PDB should still wake the key later."""
     world.block("n1")
     world.index.set(budget())
     assert world.take_woken() == []
@@ -349,7 +349,7 @@ def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
 
 
 def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
-    """When it is not known who blocks, any headroom in the namespace should be worth an attempt."""
+    """When a pod's labels are unknown, any PDB in its namespace that allows a disruption should wake the key."""
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
     world.index.set(budget(allowed=1))
@@ -404,7 +404,7 @@ def test_deselection_during_the_attempt_wakes_the_key(world, before, method, cha
 
 
 def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> None:
-    """When the index believes in headroom that the server has just denied, it should not try again every second."""
+    """When the server rejects an eviction that the cached status allows, it should not retry every second."""
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
     assert permit
@@ -455,7 +455,7 @@ def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
 
 
 def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
-    """When nodes come, are rejected and leave for ever, and the PDB never changes, the index should not grow."""
+    """When blocked nodes keep joining and leaving the cluster and the PDB never changes, the index should not grow."""
     world.index.set(budget())
     for number in range(500):
         world.block(number)
@@ -465,7 +465,7 @@ def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
 
 
 def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> None:
-    """When wake uses the index, and another thread brings the change, nothing should deadlock."""
+    """When another thread updates a PDB and `wake` calls back into the index, it should not deadlock."""
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
     index.set(budget())
@@ -521,7 +521,7 @@ async def test_predicted_rejection_sends_no_request(world: IndexHarness) -> None
 
 
 async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None:
-    """When two PDBs select a pod, the misconfiguration should be told with both names and without a request."""
+    """When two PDBs select a pod, it should report both names without sending an eviction."""
     api = FakeApi()
     world.index.set(budget("b", allowed=9))
     world.index.set(budget("a", allowed=9))
@@ -665,6 +665,6 @@ async def test_empty_selector_depends_on_the_api_version(
 
 
 def test_another_resource_is_not_followed(world: IndexHarness) -> None:
-    """When the informer of the pods is handed over, it should say so, instead of taking every pod for a PDB."""
+    """When `follow` is given a pod informer, it should raise instead of treating pods as PDBs."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))

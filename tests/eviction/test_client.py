@@ -92,7 +92,7 @@ async def test_connection_failure_is_transient(client: str) -> None:
 
 
 async def test_blocking_client_is_rejected(client: str) -> None:
-    """When the package's blocking client is passed, it should be rejected, with the name of the right one."""
+    """When a synchronous client is passed, it should raise an error that names the asyncio client."""
     api = open_blocking_client(client)
     with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
         await evict(api, PodRef(name="web-0", namespace="default", uid="u"))

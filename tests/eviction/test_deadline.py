@@ -34,14 +34,16 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
     ],
 )
 def test_clamp_only_shortens_and_exactly(start: float, timeout: Any, wanted: Requeue, expected: float | None) -> None:
-    """When a limit is nearer than the delay, the limit should be the delay, to the last bit, whatever the clock shows."""
+    """When the deadline is nearer than the requeue delay, it should return exactly the remaining time, at any clock
+    value.
+    """
     deadline = Deadline.since(START, timeout, now=START, clock=Clock(start))
     assert deadline.clamp(wanted).delay == expected
 
 
 @given(st.floats(0.001, 1e6), st.floats(0, 2e6), st.one_of(st.none(), st.floats(0, 1e6)))
 def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: float, wanted: float | None) -> None:
-    """When clamped at any moment, a delay should stay within what is left, and only "done" becomes a delay."""
+    """When a requeue is clamped, its delay should never grow, be negative or exceed the remaining time."""
     clock = Clock(0.0)
     deadline = Deadline.since(START, timeout, now=START, clock=clock)
     clock.advance(elapsed)
@@ -69,7 +71,7 @@ def test_a_start_in_the_future_leaves_at_most_the_whole_timeout() -> None:
 
 
 def test_a_restart_recomputes_from_the_stored_start() -> None:
-    """When a new process takes over in the middle, it should go on where the old one was."""
+    """When the process restarts, it should compute the remaining time from the stored start time."""
     deadline = Deadline.since(START, 7200, now=START + timedelta(seconds=7195), clock=Clock())
     assert deadline.remaining() == 5
     late = Deadline.since(START, 7200, now=START + timedelta(days=1), clock=Clock())
@@ -78,7 +80,7 @@ def test_a_restart_recomputes_from_the_stored_start() -> None:
 
 @pytest.mark.parametrize("jump", [-86400, 86400])
 def test_a_wall_clock_jump_does_not_move_a_deadline_that_exists(jump: float) -> None:
-    """When the wall clock is set while the deadline runs, it should count on by the monotonic clock."""
+    """When the wall clock jumps, an existing deadline should keep following the monotonic clock."""
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(4)
@@ -97,13 +99,13 @@ def test_backward_clock_does_not_extend_the_deadline() -> None:
 
 
 def test_zero_timeout_is_unlimited_or_expired_as_chosen() -> None:
-    """When the timeout is zero, it should mean what the caller says it means."""
+    """When the timeout is zero, it should be unlimited or expired, as the `zero` argument selects."""
     assert not Deadline.since(START, 0, now=START).expired
     assert Deadline.since(START, 0, zero="expired", now=START).expired
 
 
 def test_time_zones_do_not_matter() -> None:
-    """When start and now are in zones of any kind, also across a DST change, it should compare moments."""
+    """When `start` and `now` are in different time zones or span a DST change, it should compare absolute times."""
     berlin = ZoneInfo("Europe/Berlin")
     before = datetime(2026, 3, 29, 1, 59, tzinfo=berlin)
     after = datetime(2026, 3, 29, 3, 0, tzinfo=berlin)  # one minute later
@@ -113,7 +115,7 @@ def test_time_zones_do_not_matter() -> None:
 
 
 def test_earliest_returns_the_first_deadline() -> None:
-    """When there are several limits, the first to end should count, and none at all is no limit."""
+    """When given several deadlines, it should return the earliest, and an unlimited deadline if given none."""
     clock = Clock()
     ten, five, none = (Deadline.since(START, limit, now=START, clock=clock) for limit in (10, 5, None))
     assert Deadline.earliest(ten, none, five) == five

@@ -26,7 +26,7 @@ def test_public_names_are_sorted_and_documented() -> None:
 
 
 def test_throttle_docstring_explains_in_memory_state() -> None:
-    """When a reader wants to persist the throttle, its docstring should tell why not and what losing it costs."""
+    """When the throttle's docstring is read, it should explain why the state is not persisted and what a restart costs."""
     text = eviction.EvictionThrottle.__doc__ or ""
     for word in ("in memory", "Losing it", "one immediate attempt", "annotation"):
         assert word in text

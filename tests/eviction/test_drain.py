@@ -65,8 +65,9 @@ def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
 
 
 async def test_blocked_node_is_tried_once_per_interval() -> None:
-    """When a node with twenty pods is blocked for ten minutes and the pass comes every 2 s, it should be tried at most 21
-    times while all 300 passes run, and say the same in each of them."""
+    """When a blocked node is reconciled every 2 s for ten minutes, it should make at most 21 attempts and report the
+    same message in all 300 passes.
+    """
     api = FakeApi()
     operator = Operator(api, {"n1": blocked_pods(20, api.answers)}, throttle())  # type: ignore[arg-type]  # answers are responses
     await operator.run(600)
@@ -78,7 +79,7 @@ async def test_blocked_node_is_tried_once_per_interval() -> None:
 
 @pytest.mark.parametrize("latency", [0.0, 0.7], ids=["at once", "answers take 0.7 s"])
 async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latency: float) -> None:
-    """When a neighbour's pods appear while another node is blocked, they should go as soon as if it were not."""
+    """When one node is blocked, it should evict another node's pods without extra delay."""
 
     async def slow() -> Response:
         await asyncio.sleep(latency)
@@ -114,7 +115,7 @@ async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latenc
 
 
 async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
-    """When a drain may take 10 s and the throttle waits 30 s, its end should be seen at 10 s, not at 30 s."""
+    """When the drain timeout is 10 s and the throttle interval is 30 s, it should notice the timeout at 10 s."""
     api = FakeApi()
     operator = Operator(api, {"n1": blocked_pods(1, api.answers)}, throttle())  # type: ignore[arg-type]  # as above
     loop = asyncio.get_running_loop()
@@ -125,7 +126,7 @@ async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
 
 
 async def test_one_refused_pod_does_not_hold_up_its_siblings() -> None:
-    """When one of twenty pods is rejected, the other nineteen should go in the very first pass."""
+    """When one of twenty evictions is rejected, it should evict the other nineteen pods in the first pass."""
     api = FakeApi()
     pods = blocked_pods(1, api.answers) + [pod(f"web-{number}") for number in range(19)]  # type: ignore[arg-type]  # as above
     operator = Operator(api, {"n1": pods}, throttle())

@@ -58,7 +58,7 @@ def outcomes(result: NodeResult) -> dict[str, str]:
 
 
 async def test_request_has_a_uid_precondition_and_a_timeout(api: FakeApi) -> None:
-    """When a pod is evicted, the request should carry its uid, a timeout, and be read by us and not by the client."""
+    """When a pod is evicted, it should send a UID precondition, set a timeout and request the raw response."""
     result = await evict(api, PodRef(name="web-0", namespace="team-a", uid="U1"), timeout=7, grace_period=0)
     assert result == EvictResult(PodRef(name="web-0", namespace="team-a", uid="U1"), Outcome.EVICTED)
     method, path, sent = api.calls[-1]
@@ -74,7 +74,7 @@ async def test_request_has_a_uid_precondition_and_a_timeout(api: FakeApi) -> Non
 
 
 async def test_dry_run_is_sent_in_the_query(api: FakeApi) -> None:
-    """When it is a dry run, the server should be told in the query, where admission sees it."""
+    """When `dry_run` is set, it should send `dryRun=All` in the query, where admission sees it."""
     await evict(api, pod("web-0"), dry_run=True)
     assert api.calls[-1][2]["query_params"] == [("dryRun", "All")]
 
@@ -126,7 +126,7 @@ async def test_missing_response_times_out_as_transient(api: FakeApi, limit: floa
 
 
 async def test_the_connection_is_given_back(api: FakeApi) -> None:
-    """When a response was read its connection should be released, and closed when reading it was cut off."""
+    """When a request ends, it should release the connection, or close it if reading the response was interrupted."""
     await evict(api, pod("web-0"))
     assert EVICTED.log.pop() == "release"
 
@@ -249,7 +249,9 @@ async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> Non
 
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 async def test_discovery_is_asked_once_per_client(version: str) -> None:
-    """When a server speaks only policy/v1beta1, it should be known beforehand, so that no eviction is wasted on it."""
+    """When the server has only policy/v1beta1, it should learn that from one discovery request before the first
+    eviction.
+    """
     api = FakeApi(version=version)
     for _ in range(3):
         await evict(api, pod("web-0"))
@@ -305,7 +307,7 @@ async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: Evi
 async def test_throttled_pass_sends_nothing_and_keeps_its_message(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When it is not the node's turn, nothing should be sent, and a condition should not change."""
+    """When the node is throttled, it should send no request and return the same message."""
     api.answers = {"a": pdb_rejection(), "b": pdb_rejection("db"), "c": OVERLOAD}
     pods = [pod("a"), pod("b"), pod("c")]
     first = await evict_node(api, ("n1", "uid"), pods, throttle=throttle)
@@ -320,7 +322,7 @@ async def test_throttled_pass_sends_nothing_and_keeps_its_message(
 
 
 async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When nothing is blocked any more, the key should be free and the pass done."""
+    """When no pod is blocked any more, it should clear the node's key and not requeue."""
     api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
     clock.advance(30)
@@ -343,7 +345,7 @@ async def test_node_without_pods_to_evict_is_cleared(
 
 
 async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the limit is nearer than the interval, it should be the wake-up, also when nothing is blocked."""
+    """When the deadline is nearer than the interval, it should requeue at the deadline, even if nothing is blocked."""
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     for name in ("a", "free"):
@@ -355,7 +357,7 @@ async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionT
 
 
 async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the limit has passed, the throttle should not be asked and nothing be sent: the caller decides."""
+    """When the deadline has passed, it should neither consult the throttle nor send a request."""
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     before = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
@@ -369,7 +371,7 @@ async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: Evicti
 
 
 async def test_a_call_in_flight_at_the_deadline_is_cut_off(api: FakeApi) -> None:
-    """When a response does not come before the limit, the pass should end at the limit, with the other responses kept."""
+    """When a request is in flight at the deadline, it should end the pass then and keep the other results."""
     loop = asyncio.get_running_loop()
     throttle = EvictionThrottle(30, clock=loop.time)
     api.answers = {"slow": lambda: asyncio.sleep(25), "busy": pdb_rejection()}
@@ -419,14 +421,14 @@ async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: Eviction
 
 
 async def test_two_passes_at_once_send_one_batch(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When two reconcilers come to one node in the same instant, one should evict and the other be told."""
+    """When two reconciles handle a node concurrently, one should evict and the other should be throttled."""
     results = await asyncio.gather(*(evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle) for _ in range(2)))
     assert sorted(result.denied is None for result in results) == [False, True]
     assert len(api.evictions) == 2
 
 
 async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod has two PDBs and another waits for its own, the node should come back for the latter."""
+    """When one pod has two PDBs and another is blocked by a single PDB, it should requeue after the normal interval."""
     api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)
     alone = await evict_node(api, "n2", [pod("a")], throttle=throttle)
@@ -435,14 +437,14 @@ async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle
 
 
 async def test_with_the_throttle_off_a_blocked_node_does_not_spin(api: FakeApi, clock: Clock) -> None:
-    """When the throttle is off, a blocked pass should still not ask for "now"."""
+    """When the throttle is disabled, it should requeue a blocked node after a second, not immediately."""
     api.answers = {"a": pdb_rejection()}
     result = await evict_node(api, "n1", [pod("a")], throttle=EvictionThrottle(0, clock=clock))
     assert result.requeue == Requeue.after(1)
 
 
 def test_the_condition_text_is_short_and_stable() -> None:
-    """When many pods are blocked, the text should be sorted and cut, and not change with the server's counts."""
+    """When many pods are blocked, the message should be sorted, truncated and independent of the server's pod counts."""
     names = [f"web-{number}" for number in range(8)]
     texts = set()
     for healthy in (2, 3):

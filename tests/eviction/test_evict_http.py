@@ -28,7 +28,7 @@ def posts(server: FakeApiServer) -> int:
 async def test_eviction_deletes_only_the_pod_with_that_uid(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When nothing forbids it, the pod should go; a dry run, or the uid of an earlier pod, should leave it."""
+    """When an eviction is allowed, it should delete the pod, unless it is a dry run or has an earlier pod's UID."""
     ref = create(server, "web-0")
     assert (await evict(api, ref, dry_run=True)).outcome is Outcome.EVICTED
     assert (await evict(api, PodRef(name="web-0", namespace="default", uid="other"))).outcome is Outcome.GONE
@@ -73,7 +73,9 @@ async def test_each_rejection_is_classified_over_http(
 
 
 async def test_old_server_gets_v1beta1_evictions() -> None:
-    """When only policy/v1beta1 is served, no request should be wasted, and "not observed" is told without Retry-After."""
+    """When only policy/v1beta1 is served, it should use that version at once, and recognize an unobserved PDB without
+    Retry-After.
+    """
     async with FakeApiServer([PODS, BETA_BUDGETS], bookmark_period=None) as server, server.api_client() as api:
         evictions = FakeEvictions(server, budgets=BETA_BUDGETS)
         made = budget("web", {"app": "web"}, allowed=0)

@@ -47,8 +47,8 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When n1 is rejected for 120 s, n2 is free, and n3 comes, leaves and comes back, each should be tried when it is
-    due and the pass keep its 2 s, whatever the wall clock does.
+    """When one node is blocked, one is not, and a third leaves and rejoins, it should throttle each separately and keep
+    requeuing every 2 s, despite wall clock jumps.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -113,8 +113,9 @@ NONE = Requeue.from_result(requeue_after=0)
     ids=["a", "b", "c", "e empty", "e none"],
 )
 def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expected: Requeue) -> None:
-    """When the parts of a pass report in any order, the earliest should win; "none" is never the smallest, and a
-    moment that has passed is "now"."""
+    """When requeues are reported in any order, it should return the earliest, ignoring DONE and treating a past time as
+    NOW.
+    """
     for order in itertools.permutations(requeues):
         assert soonest(*order) == expected
         results = PassResults(clock=Clock())
@@ -136,9 +137,7 @@ def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> N
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, "5", True])
 def test_invalid_delay_is_rejected(value: Any) -> None:
-    """When a delay is NaN, infinite, text or bool, it should be rejected; a microsecond and ten thousand hours are
-    fine.
-    """
+    """When a delay is NaN, infinite, a string or a bool, it should raise, but accept very small and very large delays."""
     with pytest.raises(ValueError, match="delay"):
         Requeue.after(value)
     assert Requeue.after(timedelta(microseconds=1)) not in (Requeue.DONE, Requeue.NOW)
@@ -152,7 +151,9 @@ def test_invalid_delay_is_rejected(value: Any) -> None:
     ("at", "left", "expired"), [(0, 10.0, False), (9.9, 0.1, False), (10, 0.0, True), (15, 0.0, True)]
 )
 def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: bool) -> None:
-    """When 30 s are wanted and the limit is 10 s, the wake-up should be at the limit, and never negative after it."""
+    """When the delay is 30 s and the timeout is 10 s, it should requeue at the deadline, and never with a negative
+    delay.
+    """
     clock = Clock(0.0)
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(at)
@@ -183,8 +184,7 @@ def test_clamp_handles_missing_and_future_times(
 
 
 async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, api: ApiClient) -> None:
-    """When every call hangs 100 s before its 429, the limit of 7200 s should be noticed within one interval of 7200 s:
-    it is a point in time, not a number of tries."""
+    """When every request takes 100 s to return a 429, it should still notice the deadline within one interval."""
     FakeEvictions(server)
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     server.faults.add(match(subresource="eviction"), faults.Delay(100), times=None)
@@ -201,7 +201,7 @@ async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, a
 
 
 async def test_a_call_in_flight_at_the_limit_is_cancelled(server: FakeApiServer, api: ApiClient) -> None:
-    """When the response would come after the limit, the pass should end at the limit and its connection be closed."""
+    """When a request is in flight at the deadline, it should end the pass then and close the connection."""
     FakeEvictions(server)
     server.faults.add(match(subresource="eviction"), faults.Delay(25))
     loop = asyncio.get_running_loop()
@@ -259,7 +259,7 @@ async def test_each_response_gets_its_kind_and_delay(
 
 
 async def test_a_retry_after_beyond_the_limit_does_not_outlive_it(server: FakeApiServer, api: ApiClient) -> None:
-    """When the server asks for 120 s and the drain has 50 s left, the wake-up should be at 50 s."""
+    """When Retry-After is 120 s and the drain has 50 s left, it should requeue after 50 s."""
     server.faults.add(match(subresource="eviction"), ANSWERS["e"][0])
     clock = asyncio.get_running_loop().time
     deadline = Deadline.since(START, 50, now=START, clock=clock)

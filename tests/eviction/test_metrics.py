@@ -13,7 +13,7 @@ from .test_budgets import pod as labelled
 
 
 async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
-    """When passes are made, outcomes, waits, blocks, durations and resumes should be counted, without any name."""
+    """When passes run, it should record their metrics without node or pod names in the labels."""
     clock, registry = Clock(), CollectorRegistry()
     throttle = EvictionThrottle(30, clock=clock)
     metrics = EvictionMetrics(registry, throttle=throttle)
@@ -62,7 +62,7 @@ async def test_overload_has_its_own_labels() -> None:
 
 
 def test_releases_without_a_resume_do_not_pile_up() -> None:
-    """When released nodes never come back, what is kept for their latency should not grow."""
+    """When released nodes are never tried again, it should keep a bounded number of release times."""
     clock = Clock()
     metrics = EvictionMetrics(CollectorRegistry(), throttle=EvictionThrottle(30, clock=clock))
     for number in range(10_000):
@@ -72,7 +72,7 @@ def test_releases_without_a_resume_do_not_pile_up() -> None:
 
 
 def test_duplicate_registration_is_rejected() -> None:
-    """When a registry has the metrics already, it should say so."""
+    """When the metrics are already in the registry, it should raise."""
     registry, throttle = CollectorRegistry(), EvictionThrottle()
     EvictionMetrics(registry, throttle=throttle)
     with pytest.raises(ValueError, match="Duplicated"):

@@ -32,7 +32,9 @@ def test_elapsed_time_is_subtracted_from_delays() -> None:
 
 @given(st.lists(st.tuples(st.floats(0, 1000), st.floats(0.001, 1000)), min_size=1), st.floats(0, 1000))
 def test_the_next_pass_comes_at_the_earliest_moment(reports: list[tuple[float, float]], rest: float) -> None:
-    """When parts report at any time during the pass, the next one should begin at the first of their moments, or at once."""
+    """When requeues are reported at different times, it should requeue at the earliest due time, or now if that has
+    passed.
+    """
     clock = Clock(0.0)
     results = PassResults(clock=clock)
     for number, (lasted, delay) in enumerate(reports):
@@ -44,7 +46,7 @@ def test_the_next_pass_comes_at_the_earliest_moment(reports: list[tuple[float, f
 
 
 def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
-    """When no clock is given and the pass takes microseconds, they should not show."""
+    """When a pass takes microseconds on the default clock, it should return the reported delay unchanged."""
     results = PassResults()
     results.add("b", Requeue.after(30))
     results.add("a", Requeue.after(30))
@@ -53,8 +55,9 @@ def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
 
 @pytest.mark.parametrize("by", ["add", "collect", "report"])
 def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> None:
-    """When a deadline of 10 s passes in a pass of 25 s, the next pass should begin at once, whatever the floor; the one after it
-    not, or it would spin."""
+    """When a deadline expires during a pass, it should requeue immediately despite the floor, but only once, to avoid a
+    hot loop.
+    """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
 
@@ -100,7 +103,7 @@ def test_failed_part_is_requeued() -> None:
 
 
 def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
-    """When a part goes on raising after its deadline, the pass that notices the deadline should come at once, the others not."""
+    """When a part keeps raising after its deadline, it should requeue immediately only the first time."""
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
 
@@ -115,7 +118,7 @@ def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
 
 
 def test_exception_keeps_all_reported_requeues() -> None:
-    """When one part of the pass raises, the others' delays should count, and so should its own from before."""
+    """When one part raises, it should keep every reported requeue, including that part's own."""
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
         report(Requeue.after(30))
@@ -152,7 +155,7 @@ def test_no_errors_raise_nothing() -> None:
 
 @pytest.mark.parametrize("error", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
 def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
-    """When the task is cancelled inside a part, it should go on being cancelled, and what it reported be kept anyway."""
+    """When the task is cancelled inside a part, it should propagate the cancellation and keep the reported requeue."""
     results = PassResults(clock=Clock())
 
     def part() -> None:
@@ -199,8 +202,9 @@ async def test_a_cancelled_pass_ends() -> None:
 def test_floor_and_ceiling_never_delay_a_deadline(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
-    """When there are bounds, a floor should hold, except that it never pushes past a running deadline; after an expired
-    one it is what keeps the pass from spinning. It makes no difference who clamped, or in which call."""
+    """When a floor is set, it should apply unless it would delay the requeue past an upcoming deadline, wherever the
+    requeue was clamped.
+    """
     deadline = None
     if left is not None:
         start = datetime(2026, 1, 1, tzinfo=UTC)

@@ -89,7 +89,7 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
 
 
 def test_requeue_and_source_do_not_depend_on_order() -> None:
-    """When six results come in each of their 720 orders, the answer and who is named for it should be the same."""
+    """When six results are reported in any order, it should return the same requeue and source."""
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
     for order in itertools.permutations(requeues):
@@ -157,7 +157,7 @@ print(NodeResult("n1", Requeue.DONE, blocked, None).message)
 
 @pytest.mark.long
 def test_nothing_depends_on_the_hash_seed() -> None:
-    """When Python hashes texts differently, results, winner, snapshot and condition text should be the same."""
+    """When the hash seed changes, it should produce the same results, source, snapshot and message."""
     seen = {
         subprocess.run(
             [sys.executable, "-c", SCRIPT],

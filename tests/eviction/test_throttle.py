@@ -83,7 +83,7 @@ def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> 
 
 
 def test_success_clears_the_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt succeeds after rejections, it should forget them: time, text and count."""
+    """When an attempt succeeds after rejections, it should clear the key and forget the last rejection."""
     block(throttle, "n1")
     clock.advance(30)
     with take(throttle, "n1") as permit:
@@ -172,7 +172,7 @@ def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
 
 
 def test_denied_is_false_and_not_none(throttle: EvictionThrottle) -> None:
-    """When peek finds a block, it should return something that is false and yet not None."""
+    """When a key is blocked, `peek` should return a falsy `Denied` and not None."""
     block(throttle, "n1")
     found = throttle.peek("n1")
     assert found is not None
@@ -267,7 +267,7 @@ async def test_fifty_tasks_get_one_permit(throttle: EvictionThrottle) -> None:
 
 
 def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a permit is never answered, it should hold its key for 120 s and no longer."""
+    """When a permit never reports an outcome, it should reserve its key for 120 s and no longer."""
     take(throttle, "n1")
     clock.advance(119)
     assert denied(throttle, "n1").reason == "in flight"
@@ -286,7 +286,7 @@ def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
 
 @pytest.mark.parametrize("second", ["succeeded", "refused", "in flight"])
 def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock, second: str) -> None:
-    """When an old permit is answered after another was given out, it should not touch the key."""
+    """When an old permit reports after a newer permit was issued, it should ignore the report."""
     late = take(throttle, "n1")
     clock.advance(120)
     permit = take(throttle, "n1")
@@ -390,7 +390,7 @@ def test_prune_and_forget_spare_what_is_in_flight(throttle: EvictionThrottle) ->
 
 @pytest.mark.parametrize("live", [None, "n1", 5, iter(["n1"])])
 def test_prune_rejects_a_non_collection(throttle: EvictionThrottle, live: Any) -> None:
-    """When the listing failed and there is no list, it should say so instead of forgetting every key."""
+    """When `prune` is not given a collection, it should raise instead of forgetting every key."""
     block(throttle, "n1")
     with pytest.raises(TypeError, match="collection of keys"):
         throttle.prune(live, mark=throttle.mark())
@@ -437,7 +437,7 @@ def test_one_key_asked_for_ever_does_not_grow(throttle: EvictionThrottle, clock:
 @pytest.mark.long
 @pytest.mark.parametrize("number", [10_000, 45_000], ids=["ordinary", "right after the dict grew"])
 def test_a_key_takes_at_most_250_bytes(number: int) -> None:
-    """When many nodes are blocked, it should take no more than 250 bytes for each, wherever the dict's growth stands."""
+    """When many nodes are blocked, it should use at most 250 bytes per key, even just after the dict has grown."""
     throttle = EvictionThrottle(30)
     keys = [f"node-{index}" for index in range(number)]
     gc.collect()
@@ -566,7 +566,7 @@ def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
 def test_each_rejection_kind_has_its_delay(
     throttle: EvictionThrottle, refused: Refusal, wait: float, reason: str
 ) -> None:
-    """When an attempt is rejected, it should wait as long as the kind asks for, and never less than the server does."""
+    """When an attempt is rejected, it should use the delay for that kind of rejection, and at least Retry-After."""
     block(throttle, "n1", refused)
     answer = denied(throttle, "n1")
     assert (answer.retry_in, answer.reason) == (wait, reason)
@@ -632,7 +632,7 @@ def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThrottle, order: int) -> None:
-    """When one pod of a node is misconfigured and another waits for its PDB, it should come back for the other."""
+    """When one pod is misconfigured and a PDB blocks another, it should use the shorter delay of the blocked pod."""
     with take(throttle, "n1") as permit:
         for kind in [RefusalKind.SEVERAL_BUDGETS, RefusalKind.BUDGET][::order]:
             permit.refused(refusal(kind))
@@ -643,7 +643,7 @@ def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThr
 
 
 def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
-    """When the pods of a batch are rejected differently, it should respect the one that asks for most."""
+    """When the rejections of one attempt require different delays, it should use the longest."""
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.BUDGET, 120))
         permit.refused(refusal(RefusalKind.BUDGET_NOT_OBSERVED, 4))
@@ -651,7 +651,9 @@ def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
 
 
 def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
-    """When asked to grow, it should multiply the interval per rejection, stop at the maximum, and only add jitter."""
+    """When exponential backoff is enabled, it should multiply the delay per rejection up to the maximum, and then add
+    jitter.
+    """
     throttle = EvictionThrottle(10, factor=3, max_interval=50, jitter=0.5, clock=clock, rng=lambda: 1.0)
     waits = []
     for _ in range(4):
@@ -681,7 +683,7 @@ def test_the_largest_factor_is_accepted(clock) -> None:
 
 
 def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the server is overloaded, it should hold every key back until the time it named."""
+    """When the server is overloaded, it should pause every key until Retry-After has passed."""
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED, 5))
     answer = denied(throttle, "n2")
     assert (answer.reason, answer.retry_in) == ("overload", 5)
@@ -693,7 +695,7 @@ def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> 
 def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
     throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When the server names no time, it should back off by itself, and begin anew once it was served."""
+    """When an overload has no Retry-After, it should back off from 1 s to 30 s, and reset after a normal response."""
     waits = []
     for number in range(7):
         block(throttle, f"n{number}", refusal(RefusalKind.OVERLOADED))
@@ -709,7 +711,7 @@ def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
 
 
 def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When all calls in flight meet the same overload, it should not take each for an escalation."""
+    """When concurrent requests hit the same overload, it should advance the backoff only once."""
     permits = [take(throttle, number) for number in range(20)]
     for permit in permits:
         permit.refused(refusal(RefusalKind.OVERLOADED))
@@ -717,7 +719,9 @@ def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, cl
 
 
 def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a blocked key is held back by an overload, it should still tell its own rejection, or the condition flaps."""
+    """When an overload pauses a blocked key, it should still report that key's rejection, so that conditions do not
+    flap.
+    """
     block(throttle, "n1")
     clock.advance(29)
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 20))
@@ -766,7 +770,7 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 
 
 def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the reason to wait is gone, it should shorten the wait, though not below the gap since the rejection."""
+    """When a key is released, it should shorten the delay to the minimum gap after the rejection."""
     block(throttle, "n1")
     throttle.release("n1")
     assert denied(throttle, "n1").retry_in == 1
@@ -784,7 +788,7 @@ def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> No
 
 @pytest.mark.parametrize("refused", [refusal(RefusalKind.BUDGET, 60), refusal(RefusalKind.OVERLOADED, 60)])
 def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock: Clock, refused: Refusal) -> None:
-    """When the server itself asked for the wait, it should not be cut short by a change of the PDB."""
+    """When the delay comes from Retry-After, `release` should not shorten it."""
     block(throttle, "n1", refused)
     clock.advance(10)
     throttle.release("n1")
@@ -792,7 +796,7 @@ def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock:
 
 
 def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle: EvictionThrottle) -> None:
-    """When there is nothing to shorten, it should do nothing."""
+    """When a key is in flight or unknown, `release` should be a no-op."""
     throttle.release("unknown")
     take(throttle, "n1")
     throttle.release("n1", min_gap=0)
@@ -842,7 +846,7 @@ def test_invalid_numbers_are_rejected_by_name(name: str, value: Any) -> None:
 
 
 def test_default_interval_is_30_seconds() -> None:
-    """When nothing is configured, it should throttle: a zero default has made whole fleets hot-loop."""
+    """When no interval is given, it should use 30 s, because a default of zero would cause hot loops."""
     throttle = EvictionThrottle()
     block(throttle, "n1")
     assert 29 < denied(throttle, "n1").retry_in <= 30

@@ -66,7 +66,7 @@ async def test_reason_behind_an_unreadable_node_follows_the_pdb(
 
 
 async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulation, api: Any) -> None:
-    """When the first node is read late and its pods are already terminating, the next should go on at that moment."""
+    """When the first node is read late and its pods are already terminating, the next node should resume immediately."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     server.delete(PODS, server.pod("n0", "db", stops_after=9))

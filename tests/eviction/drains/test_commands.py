@@ -68,7 +68,9 @@ async def test_drain_works_on_the_plain_fake_server(caplog: pytest.LogCaptureFix
 
 
 async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> None:
-    """When one cordon is slow, nothing should be evicted before it, and a pod that lands just before it should go too."""
+    """When one cordon is slow, it should evict nothing until that finishes, and also evict a pod scheduled in the
+    meantime.
+    """
     nodes = server.nodes(2)
     server.pod("n0")
     server.faults.add(match("patch", NODES, name="n1"), faults.Delay(5))
@@ -78,7 +80,7 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
 
 
 async def test_on_cordon_is_called_once_per_newly_cordoned_node(server: Simulation, api: Any) -> None:
-    """When some nodes are cordoned already, `on_cordon` should hear once of each node that the drain itself cordons."""
+    """When some nodes are already cordoned, it should call `on_cordon` once for each of the other nodes."""
     nodes, reports = server.nodes(3), list[str]()
     for node in ("n1", "n2"):
         await cordon(api, node)
@@ -131,7 +133,7 @@ async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, a
 async def test_invalid_pod_fails_the_drain_before_the_timeout(
     server: Simulation, api: Any, bad: bytes, at: int
 ) -> None:
-    """When a pod is or becomes unreadable, it should be named once the others are gone, without waiting for the timeout."""
+    """When a pod is or becomes invalid, it should fail and name that pod as soon as the other pods are gone."""
     server.nodes(1)
     server.budget("db", 0)
     db, _ = server.pod("n0", "db"), server.pod("n0", stops_after=5)
@@ -151,7 +153,7 @@ async def test_same_name_pod_on_another_node_is_ignored(server: Simulation, api:
 
 
 async def test_pod_selector_limits_the_drain(server: Simulation, api: Any) -> None:
-    """When pods are selected, others should not matter, and one that loses its label while it stops be waited for."""
+    """When `pod_selector` is set, it should ignore other pods, but wait for a terminating pod that loses its label."""
     server.nodes(1)
     db, bare = server.pod("n0", "db", stops_after=9), server.pod("n0", owner="")
 
@@ -270,7 +272,7 @@ async def test_missing_permission_is_reported_quickly(
 
 
 async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulation, api: Any) -> None:
-    """When the server is away from the start, it should wait for it if there is a timeout, and else give up."""
+    """When the server is unavailable from the start, it should keep retrying if it has a timeout, and otherwise fail."""
     server.nodes(1)
     server.faults.add(match(), INTERNAL_ERROR, times=None)
     assert "not cordoned" in str(await failing_drain(api, "n0", timeout=None))
@@ -282,7 +284,9 @@ async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulati
 async def test_lossy_evictions_require_their_flags(
     server: Simulation, api: Any, given: int | None, sent: int | None
 ) -> None:
-    """When a pod would be lost, none should be evicted until the flags allow it, and none ever without a grace period."""
+    """When an eviction would lose a pod or its data, it should evict nothing without the required flags, and never send
+    a grace period of zero.
+    """
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     await failing_drain(api, "n0", force=True)
@@ -423,7 +427,9 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
 
 
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
-    """When enough other pods become healthy, an unready one should go at once, though its PDB allows no disruption."""
+    """When enough other pods become healthy, it should evict an unready pod at once, although its PDB allows no
+    disruption.
+    """
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
     server.budget("web", 0)
@@ -532,7 +538,9 @@ async def test_unreachable_node_leaves_pods_unconfirmed(
 
 
 async def test_dry_run_reports_without_changing_anything(server: Simulation, api: Any) -> None:
-    """When it is a dry run, it should change nothing, end at once, and tell what would go and what is in the way."""
+    """When `dry_run` is set, it should change nothing, return at once, and report which pods would be evicted or
+    blocked.
+    """
     server.pod(*server.nodes(1))
     server.pod("n0", "db")
     server.pod("n0", "bare", owner="")

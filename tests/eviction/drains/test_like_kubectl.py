@@ -50,7 +50,9 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 async def test_tolerating_pod_that_replaces_nothing_must_leave(
     server: Simulation, api: Any, arrives_at: int, app: str
 ) -> None:
-    """When a tolerating pod replaces none that the drain has evicted, it should have to go, also under a blocking PDB."""
+    """When a pod tolerates the cordon but replaces no evicted pod, it should require its eviction, even under a
+    blocking PDB.
+    """
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
     server.budget(app, 0)
@@ -63,7 +65,9 @@ async def test_tolerating_pod_that_replaces_nothing_must_leave(
 
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
 async def test_only_the_tolerating_replacement_stays(server: Simulation, api: Any, tolerations: Any) -> None:
-    """When an evicted pod's replacement tolerates the cordon, it should be left, but no second pod of its app."""
+    """When an evicted pod's replacement tolerates the cordon, it should leave that pod but evict other pods of the
+    workload.
+    """
     server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
     server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
     node = (await drain(api, "n0", timeout=100)).nodes["n0"]
@@ -76,7 +80,7 @@ async def test_only_the_tolerating_replacement_stays(server: Simulation, api: An
 
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
 async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation, api: Any, owner: str) -> None:
-    """When an operator goes on with a drained node, it should leave the replacement, until the node is used again."""
+    """When an operator keeps stepping a drained node, it should leave the replacement pod until the node is uncordoned."""
     server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
     async with InformerFactory(api) as factory:
         drainer = Drainer(factory, wake=lambda _: None)
@@ -154,7 +158,9 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
 
 
 async def test_last_is_strict(server: Simulation, api: Any) -> None:
-    """When a pod is named as last, it should stay beside a blocking PDB until time is up, though a critical one goes."""
+    """When a PDB blocks another pod until the timeout, it should evict a critical pod but keep a pod that matches
+    `last`.
+    """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     storage, dns = server.pod("n0", "storage", **CRITICAL), server.pod("n0", "dns", **CRITICAL)
@@ -199,7 +205,7 @@ async def test_one_replica_stays_ready(
 async def test_last_replica_is_evicted_without_a_replacement(
     server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
 ) -> None:
-    """When no replacement gets ready, the last replica should go anyway, and in time."""
+    """When no replacement becomes ready, it should still evict the last replica before the timeout."""
     for name in server.nodes(2):
         server.pod(name, stops_after=10, moves_to=moves_to)
     await drain(api, ["n0", "n1"], **options)
@@ -228,7 +234,7 @@ async def test_last_replica_is_evicted_without_a_replacement(
 async def test_tight_timeout_reserves_the_grace_period(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
-    """When the timeout is tight, the last replica should go while there is time to outlast its grace period."""
+    """When the timeout is short, it should evict the last replica early enough for its grace period."""
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=moves_to, grace=grace, terminationGracePeriodSeconds=grace)
     if "last" in options:
@@ -328,7 +334,7 @@ async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, 
 async def test_brief_pdb_overlap_is_retried_quickly(
     server: Simulation, api: Any, seconds: float, may_read_budgets: bool
 ) -> None:
-    """When a pod has two PDBs while they are swapped, it should go within a second of the end of that."""
+    """When two PDBs briefly select a pod, it should evict the pod within a second after the overlap ends."""
     server.pod(*server.nodes(1))
     server.budget("web", 1)
     server.create(BUDGETS, budget("old", {"app": "web"}, allowed=0))
@@ -371,7 +377,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     server: Simulation, api: Any, obstacle: str, seconds: float
 ) -> None:
-    """When no watch tells when a pod may go, it should be tried every five seconds."""
+    """When reading PDBs is forbidden, it should retry a blocked eviction every five seconds."""
     for node in server.nodes(1) * 4:
         server.pod(node)
     server.forbid(BUDGETS)
@@ -432,9 +438,7 @@ async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
 async def test_disable_eviction_deletes_pods_despite_pdbs(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When eviction is disabled, it should delete past a blocking PDB, by uid, and say so; a dry run should delete
-    nothing.
-    """
+    """When `disable_eviction` is set, it should warn and delete pods by UID despite their PDB, except in a dry run."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     uid = server.get(PODS, pod)["metadata"]["uid"]
@@ -522,7 +526,7 @@ async def test_deleted_node_is_done_once_its_pods_are_gone(server: Simulation, a
 
 
 async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, api: Any) -> None:
-    """When a drain is cancelled before a node's first report, a last one should tell which pods were asked."""
+    """When a drain is cancelled before a node's first report, a final report should list the evictions that were sent."""
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(match("create", name=second), faults.NoAnswer())
     reports: list[NodeProgress] = []

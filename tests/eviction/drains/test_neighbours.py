@@ -157,7 +157,9 @@ async def test_fake_blocking_pdb_is_not_stuck_by_default(
 
 
 async def test_unobserved_pdb_causes_no_hot_loop(server: Simulation, api: Any) -> None:
-    """When a dead watch shows headroom that the server calls unobserved, the pods should not be asked every second."""
+    """When a stale cache allows a disruption but the server reports the PDB as unobserved, it should not retry every
+    second.
+    """
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
         server.pod(node)
@@ -200,7 +202,7 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
 
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
-    """When pods wait for a person, for a replacement and for their turn, each should say which."""
+    """When pods wait for manual intervention, a replacement or their node's turn, it should report the reason for each."""
     nodes = server.nodes(2)
     server.budget("db", 0)
     server.budget("web", 1, replaced_after=None)
@@ -236,7 +238,9 @@ async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: 
 
 
 async def test_invalid_pod_keeps_the_last_pod_running(server: Simulation, api: Any) -> None:
-    """When a pod that may be its client cannot be read, the last pod should stay, and the drain fail at once."""
+    """When a pod is invalid, it should fail at once and keep the pod that is evicted last, which the invalid pod may
+    need.
+    """
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
     assert "cannot be read" in str(await failing_drain(api, "n0", last="app=storage"))
@@ -266,7 +270,9 @@ def stateful(server: Simulation) -> str:
 async def test_drain_waits_only_for_volumes_of_evicted_pods(
     server: Simulation, api: Any, stateful: str, restart_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an evicted pod's volume is being detached, it should be waited for, also by a new call; that of a DaemonSet not."""
+    """When volumes are attached, it should wait for those of evicted pods, even in a new call, but not for a
+    DaemonSet's.
+    """
     with suppress(TimeoutError):
         await asyncio.wait_for(drain(api, stateful), restart_at)
     reports: list[NodeProgress] = []
@@ -291,7 +297,7 @@ async def test_volume_timeout_succeeds_with_a_warning(
 
 @pytest.mark.parametrize("why", ["argument", "unreachable"])
 async def test_no_wait_for_volumes(server: Simulation, api: Any, stateful: str, why: str) -> None:
-    """When the caller says so, or no kubelet can unmount it, a volume should not be waited for."""
+    """When the volume wait is disabled or the node is unreachable, it should not wait for volumes to detach."""
     server.report(stateful, "Unknown" if why == "unreachable" else "True")
     result = await drain(api, stateful, wait_for_volumes=why != "argument")
     assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ("db-0",) if why == "unreachable" else ())
@@ -366,7 +372,9 @@ async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api
 
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
 async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: Any, uncordoned_at: float) -> None:
-    """When an empty node is uncordoned and cannot be read, it should not be called drained, nor ask for steps without pause."""
+    """When an empty node is uncordoned and cannot be read, it should neither report it as drained nor requeue
+    immediately.
+    """
     server.pod(*server.nodes(1), detaches_after=900)
     server.later(0.6, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=None))
     server.later(uncordoned_at, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})

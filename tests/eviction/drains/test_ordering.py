@@ -34,7 +34,7 @@ async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulati
 
 
 async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Simulation, api: Any) -> None:
-    """When an accepted eviction never takes effect, a critical pod should go after ten minutes."""
+    """When an accepted eviction never takes effect, it should evict a critical pod after ten minutes."""
     server.pod(*server.nodes(1), webhook="swallows")
     dns = server.pod("n0", "dns", **CRITICAL)
     await drain_for(610, api, "n0", throttle=EvictionThrottle(3600, clock=asyncio.get_running_loop().time))
