@@ -1,0 +1,126 @@
+"""When delivery to handlers and iterators returns to the event loop, and which calls are logged."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+
+import pytest
+
+from informer import KubeObject, SharedInformer
+from informer.cache.delta_queue import ChangeIterator, DeltaQueue
+from informer.cache.handlers import SLOW_END_SECONDS, Callbacks, Handler
+from informer.core._aio import BackgroundTasks, TimeSlice
+from tests.support import Bench, good, obj, short, source
+
+
+@pytest.fixture
+async def queue(monkeypatch: pytest.MonkeyPatch) -> DeltaQueue[KubeObject]:
+    """A queue with the initial adds of `a` and `b`, whose consumer never exhausts its time slice."""
+    monkeypatch.setattr(TimeSlice, "expired", lambda _: False)
+    bench = Bench()
+    await bench.relist(good(obj("a")), good(obj("b")))
+    return bench.queue
+
+
+@asynccontextmanager
+async def delivered(
+    queue: DeltaQueue[KubeObject], on_add: Callable[[KubeObject], object], *, batched: bool = False
+) -> AsyncIterator[None]:
+    handler = Handler("test", Callbacks(on_add), queue, in_thread=batched)
+    handler.batched = batched
+    async with BackgroundTasks() as tasks:
+        handler.start(tasks)
+        await handler.wait_for_sync()
+        yield
+
+
+async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
+    """When the time slice has not expired, it should call a plain callback again before the event loop runs."""
+    order = []
+
+    def on_add(widget: KubeObject) -> None:
+        order.append(widget.name)
+        asyncio.get_running_loop().call_soon(order.append, "loop")
+
+    async with delivered(queue, on_add):
+        assert order == ["a", "b", "loop", "loop"]
+
+
+async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
+    """When the time slice has not expired, it should return a pending change before the event loop runs."""
+    loop_ran = asyncio.Event()
+    asyncio.get_running_loop().call_soon(loop_ran.set)
+    assert short(await anext(ChangeIterator(queue, lambda: None))) == ("add", "a 1", "initial")
+    assert not loop_ran.is_set()
+
+
+async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[KubeObject]) -> None:
+    """When a blocking iterator takes changes, it should get each of them, skip the sync marker, and then get None."""
+    take = ChangeIterator(queue, lambda: None)._take_in_thread
+    assert [change.object.name for change in iter(take, None)] == ["a", "b"]
+    assert len(queue) == 0
+
+
+async def test_return_value_does_not_end_a_batch(queue: DeltaQueue[KubeObject]) -> None:
+    """When a batched callback returns a plain value, it should continue without returning to the event loop."""
+    loop = asyncio.get_running_loop()
+    with patch.object(loop, "run_in_executor", wraps=loop.run_in_executor) as run_in_executor:
+        async with delivered(queue, lambda widget: widget.name, batched=True):
+            assert run_in_executor.call_count == 1
+
+
+def cancelled_future(_: KubeObject) -> asyncio.Future[None]:
+    future = asyncio.get_running_loop().create_future()
+    future.cancel()
+    return future
+
+
+@pytest.mark.parametrize("on_add", [lambda widget: widget.name, cancelled_future], ids=["value", "cancelled"])
+async def test_harmless_return_value_is_not_logged(
+    queue: DeltaQueue[KubeObject], on_add: Callable[[KubeObject], object], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a callback returns a plain value or a cancelled future, it should log nothing."""
+    async with delivered(queue, on_add):
+        await asyncio.sleep(1)
+    assert caplog.messages == []
+
+
+async def test_self_cancellation_does_not_reach_the_next_call(queue: DeltaQueue[KubeObject]) -> None:
+    """When a callback cancels its own task, it should clear the cancellation request before the next call."""
+    requests = []
+
+    def on_add(_: KubeObject) -> None:
+        task = asyncio.current_task()
+        requests.append(task.cancelling())
+        task.cancel()
+
+    async with delivered(queue, on_add):
+        assert requests == [0, 0]
+
+
+async def test_each_slow_handler_is_logged_on_its_own_schedule(caplog: pytest.LogCaptureFixture) -> None:
+    """When a busy handler is due no warning, it should still warn about a hanging handler that was added after it."""
+    async with SharedInformer(source("a", "b", "c")) as informer:
+        informer.add_handler(on_add=lambda _: asyncio.sleep(50), name="busy")
+        informer.add_handler(on_add=lambda _: asyncio.Event().wait(), name="hanging")
+        await asyncio.sleep(121)
+    assert [record.handler for record in caplog.records] == ["hanging"]
+
+
+async def test_handler_that_ends_soon_after_cancellation_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """When a cancelled call needs a moment to clean up, it should log nothing."""
+
+    async def on_add(_: KubeObject) -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(1)
+
+    async with SharedInformer(source("a")) as informer:
+        informer.add_handler(on_add=on_add)
+        await asyncio.sleep(1)
+    await asyncio.sleep(2 * SLOW_END_SECONDS)
+    assert caplog.messages == []

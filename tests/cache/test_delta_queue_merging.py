@@ -1,0 +1,51 @@
+"""When a handler's queue merges its changes, and what a merge preserves."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support import Bench, bad, good, obj
+
+
+async def test_large_first_list_does_not_cause_a_merge() -> None:
+    """When the first list alone exceeds the backlog limit, it should still deliver the next update separately."""
+    bench = Bench(max_backlog=2)
+    await bench.relist(*(good(obj(name)) for name in "abc"))
+    bench.cache.apply(good(obj("a", 2)))
+    assert bench.delivered()[3:] == [("update", "a 1", "a 2")]
+
+
+async def caught_up(max_backlog: int) -> Bench:
+    bench = Bench(max_backlog)
+    await bench.relist(good(obj("a", 1)))
+    bench.delivered()
+    return bench
+
+
+async def test_relist_that_exactly_fills_the_backlog_is_not_merged() -> None:
+    """When a relist brings the backlog to its limit but not above, it should deliver every change."""
+    bench = await caught_up(max_backlog=2)
+    bench.cache.apply(good(obj("a", 2)))
+    await bench.relist(good(obj("a", 3)))
+    assert bench.delivered() == [("update", "a 1", "a 2"), ("update", "a 2", "a 3")]
+
+
+@pytest.mark.parametrize("resync_first", [True, False])
+async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -> None:
+    """When an update and a resync are merged in either order, it should deliver an ordinary update."""
+    bench = await caught_up(max_backlog=1)
+    if resync_first:
+        await bench.cache.resync()
+    bench.cache.apply(good(obj("a", 2)))
+    if not resync_first:
+        await bench.cache.resync()
+    assert bench.delivered() == [("update", "a 1", "a 2")]
+
+
+async def test_valid_state_that_is_merged_away_counts_as_unseen() -> None:
+    """When an add is merged into a quarantine, it should record that the handler never saw a valid state."""
+    bench = await caught_up(max_backlog=1)
+    bench.cache.apply(good(obj("b", 2)))
+    bench.cache.apply(bad(obj("b", 3)))
+    assert bench.delivered() == [("quarantined", None, "b 3")]
+    assert not bench.queue.saw_valid_state("ns/b")

@@ -1,0 +1,63 @@
+"""When the lister raises, and what its errors say."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer import IncompleteError, InformerError, NotFollowedError, NotFoundError, NotSyncedError
+from informer.cache.lister import Lister
+from informer.cache.store import Cache
+from tests.support import WIDGETS, Bench, bad, good, obj
+
+
+@pytest.mark.parametrize(("why_frozen", "verb"), [(None, "await"), (lambda: "", "call")])
+def test_unsynced_lister_says_how_to_wait(why_frozen, verb: str) -> None:
+    """When a lister has not synced, it should advise `await` unless it belongs to a blocking informer."""
+    lister = Lister(WIDGETS, {"": Cache()})
+    lister._why_frozen = why_frozen
+    with pytest.raises(NotSyncedError, match=f"is not synced yet; {verb} wait_for_sync"):
+        lister.list()
+
+
+@pytest.mark.parametrize("read", [len, lambda lister: lister.get("ns/a")], ids=["len", "get"])
+async def test_fast_paths_reject_a_frozen_cache(read) -> None:
+    """When a synced cache no longer updates, it should raise from `len` and `get` too."""
+    bench = Bench()
+    await bench.relist(good(obj("a")))
+    lister = Lister(WIDGETS, {"": bench.cache})
+    lister._why_frozen = lambda: "stopped"
+    with pytest.raises(InformerError, match="no longer updates: stopped"):
+        read(lister)
+
+
+async def test_not_found_does_not_quote_an_object_passed_as_the_name() -> None:
+    """When an object is passed instead of its name, it should keep the object's content out of the error."""
+    bench = Bench()
+    await bench.relist()
+    with pytest.raises(NotFoundError) as caught:
+        Lister(WIDGETS, {"": bench.cache}).get({"password": "hunter2"}, namespace="ns")
+    assert "hunter2" not in str(caught.value)
+
+
+async def test_withheld_depends_only_on_the_requested_namespace() -> None:
+    """When `withheld` gets a namespace, it should require only that namespace to be watched and synced."""
+    bench = Bench()
+    await bench.relist(bad(obj("a")))
+    lister = Lister(WIDGETS, {"ns": bench.cache, "unsynced": Cache()})
+    assert [entry.key for entry in lister.withheld(namespace="ns")] == ["ns/a"]
+    with pytest.raises(NotFollowedError):
+        lister.withheld(namespace="other")
+
+
+def test_lister_without_namespaces_is_empty() -> None:
+    """When no namespace is watched, it should return no keys instead of raising."""
+    assert list(Lister(WIDGETS, {}).keys()) == []
+
+
+@pytest.mark.parametrize(("invalid", "suffix"), [("abcde", ""), ("abcdef", ", …")])
+async def test_incomplete_error_names_at_most_five_keys(invalid: str, suffix: str) -> None:
+    """When many objects are quarantined, it should name five, and add an ellipsis only if there are more."""
+    bench = Bench()
+    await bench.relist(*(bad(obj(name)) for name in invalid))
+    with pytest.raises(IncompleteError, match=f": ns/a, ns/b, ns/c, ns/d, ns/e{suffix}$"):
+        Lister(WIDGETS, {"": bench.cache}).list(require_complete=True)

@@ -1,0 +1,129 @@
+"""Reads that overlap with writes of another thread.
+
+Real threads rarely switch at the line that matters, so a trace function makes each write before each line in turn.
+"""
+
+from __future__ import annotations
+
+import itertools
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from types import FrameType
+from typing import Any
+
+import pytest
+
+from informer import IncompleteError, InformerError, Item, KubeObject, QuarantinedError, Withheld
+from informer.cache.lister import Lister
+from informer.cache.store import Cache
+from tests.support import WIDGETS, Bench, bad, good, names, obj
+
+Event = Item[KubeObject] | Withheld
+Read = Callable[[Lister[KubeObject]], Iterable[str]]
+
+A, B, C = (good(obj(name, team="shop")) for name in "abc")
+INVALID_A, UNINDEXABLE_A = bad(obj("a", 2)), good(obj("a", 3))
+
+
+def read_during(cache: Cache[KubeObject], read: Read, writes: dict[int, Event]) -> object:
+    """Return the sorted result or the error's type. `writes[n]` is popped and applied before the lister's nth step."""
+    lister, steps = Lister(WIDGETS, {"": cache}), itertools.count()
+
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        if frame.f_globals.get("__name__") != Lister.__module__:
+            return None
+        if event == "line" and (write := writes.pop(next(steps), None)) is not None:
+            cache.apply(write)
+        return trace
+
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        return " ".join(sorted(read(lister)))
+    except InformerError as error:
+        return type(error)
+    finally:
+        sys.settrace(previous)
+
+
+async def outcomes(initial: Sequence[Event], read: Read, *writes: Event) -> set[object]:
+    """Return the outcomes of all interleavings of one read with the writes."""
+    found: set[object] = set()
+    for last in itertools.count(len(writes) - 1):
+        overlapped = False
+        for earlier in itertools.combinations(range(last), len(writes) - 1):
+            bench = Bench()
+            bench.cache.add_index("team", lambda widget: [widget["spec"]["team"]])
+            await bench.relist(*initial)
+            pending = dict(zip((*earlier, last), writes, strict=True))
+            found.add(read_during(bench.cache, read, pending))
+            overlapped |= not pending
+        if not overlapped:
+            break
+    return found
+
+
+def complete_list(lister: Lister[KubeObject]) -> list[str]:
+    return names(lister.list(require_complete=True))
+
+
+def complete_index(lister: Lister[KubeObject]) -> list[str]:
+    return names(lister.by_index("team", "shop", require_complete=True))
+
+
+@pytest.mark.parametrize(
+    ("read", "broken"), [(complete_list, INVALID_A), (complete_index, INVALID_A), (complete_index, UNINDEXABLE_A)]
+)
+async def test_complete_read_does_not_omit_an_object_that_changes_meanwhile(read: Read, broken: Event) -> None:
+    """When an object breaks or is repaired during a `require_complete` read, it should return that object or raise."""
+    assert await outcomes([A, B], read, broken) == {"a b", IncompleteError}
+    assert await outcomes([broken, B], read, A) == {"a b", IncompleteError}
+
+
+@pytest.mark.parametrize(("one", "other"), [(A, INVALID_A), (INVALID_A, A)])
+async def test_get_finds_an_object_that_enters_and_leaves_quarantine(one: Event, other: Event) -> None:
+    """When an object moves into and out of quarantine during `get`, it should never be reported as absent."""
+    assert await outcomes([one], lambda lister: [lister.get("ns/a").name], other, one) == {"a", QuarantinedError}
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        pytest.param(lambda lister: names(lister.list()), id="list"),
+        pytest.param(lambda lister: names(lister.list(namespace="ns", label_selector="!old")), id="selector"),
+        pytest.param(lambda lister: names(lister.by_index("team", "shop")), id="by_index"),
+        pytest.param(lambda lister: names(lister.values()), id="values"),
+    ],
+)
+async def test_read_returns_a_snapshot_while_an_object_is_added(read: Read) -> None:
+    """When an object is added during a read, it should return the objects from before or after that write."""
+    assert await outcomes([A, B], read, C) == {"a b", "a b c"}
+
+
+async def test_withheld_returns_a_snapshot_while_an_object_is_quarantined() -> None:
+    """When an object is quarantined during `withheld`, it should return the entries from before or after that write."""
+    found = await outcomes([INVALID_A], lambda lister: [entry.key for entry in lister.withheld()], bad(obj("b")))
+    assert found == {"ns/a", "ns/a ns/b"}
+
+
+async def test_index_failures_can_be_reported_while_another_is_recorded() -> None:
+    """When the index function fails for a second object during a read, it should still raise `IncompleteError`."""
+    assert await outcomes([UNINDEXABLE_A], complete_index, good(obj("b"))) == {IncompleteError}
+
+
+async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
+    """When a namespace is added while a read walks the namespaces, it should return the objects that have synced."""
+
+    class AddsNamespace:
+        awaited = False
+
+        @property
+        def synced(self) -> bool:
+            caches["added"] = Cache(awaited=False)
+            return False
+
+    bench = Bench()
+    await bench.relist(A)
+    caches: dict[str, Any] = {"late": AddsNamespace(), "ns": bench.cache}
+    assert names(Lister(WIDGETS, caches).list()) == ["a"]
+    assert "added" in caches

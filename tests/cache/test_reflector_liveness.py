@@ -1,0 +1,128 @@
+"""What the reflector accepts as a sign of a working watch, and when it reconnects or lists instead."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from unittest.mock import patch
+
+import pytest
+
+from informer import ApiError, Bookmark
+from informer.cache.idle_timeout import IdleTimeout
+from informer.cache.reflector import RELIST_RETRY_SECONDS
+from tests.cache.reflecting import FIRST, FOREVER, START, Running, Source, item, page, running
+
+DOWN = ApiError("the connection broke", reason="ConnectionError")
+WITH_BOOKMARK = [Bookmark("10"), ...]
+
+
+def last_contact(run: Running) -> float:
+    """Return the time of the last contact, on the same scale as `Source.calls`."""
+    return round(run.connection.last_contact - 1000, 6)
+
+
+def list_times(source: Source) -> list[float]:
+    """Return the times of all lists, without the version checks."""
+    return [time for time, call in source.calls if call.startswith("LIST") and not call.endswith(" 1")]
+
+
+async def test_reconnect_replaces_only_a_watch_that_is_silent_for_long_enough() -> None:
+    """When `reconnect` is called, it should start a new full-length watch only if an open watch has been silent."""
+    source = Source([START])
+    async with running(source) as run:
+        run.reflector.reconnect(silent_for=10)
+        for time in (9, 10, 11):
+            await run.until(time)
+            run.reflector.reconnect(silent_for=10)
+    assert source.calls == [FIRST, (0, "WATCH '10'"), (10, "WATCH '10'")]
+    assert source.options[2].timeout == source.options[1].timeout
+
+
+@pytest.mark.parametrize("responses", [[[50, DOWN]], [WITH_BOOKMARK, [...], DOWN]], ids=["watch", "version check"])
+async def test_failure_does_not_postpone_the_periodic_list(responses: list) -> None:
+    """When a watch or a version check fails, it should keep the time of the periodic list."""
+    source = Source([START, *responses])
+    async with running(source, relist_period=1000) as run:
+        await run.until(901)
+    assert list_times(source) == [0, 900]
+
+
+async def test_failed_periodic_list_is_retried_with_exponential_backoff() -> None:
+    """When a periodic list keeps failing, it should retry after the base delay, and then after twice that delay."""
+    source = Source([START, FOREVER, DOWN, FOREVER, DOWN])
+    async with running(source, relist_period=1000) as run:
+        await run.until(901 + 3 * RELIST_RETRY_SECONDS)
+    assert list_times(source) == [0, 900, 900 + RELIST_RETRY_SECONDS, 900 + 3 * RELIST_RETRY_SECONDS]
+
+
+@pytest.mark.parametrize(("silent_watch", "contact"), [([...], 600), ([..., DOWN], 300)])
+async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_watch: list, contact: float) -> None:
+    """When the version check succeeds, it should count as contact only if the silent watch ended cleanly."""
+    source = Source([START, WITH_BOOKMARK, silent_watch, page("10"), *[DOWN] * 10])
+    async with running(source) as run:
+        await run.until(605)
+        assert source.calls[3][1] == "LIST '' 1"
+        assert last_contact(run) == contact
+
+
+async def test_only_two_watches_without_events_count_as_contact() -> None:
+    """When watches open and break without an event, it should count only the first two openings as contact."""
+    source = Source([START, [5, DOWN], [5, DOWN]])
+    async with running(source) as run:
+        await run.until(20)
+        _, _, (second_watch, _), _ = source.calls
+        assert last_contact(run) == second_watch
+
+
+@pytest.mark.parametrize(("after", "contact"), [(0.5, 0), (1, 1)])
+async def test_bookmark_counts_as_contact_after_one_second(after: float, contact: float) -> None:
+    """When a bookmark repeats our version, it should count as contact once the watch has been open for a second."""
+    async with running(Source([START, [after, Bookmark("10"), FOREVER]])) as run:
+        await run.until(5)
+        assert last_contact(run) == contact
+
+
+async def test_first_change_resets_the_failure_count() -> None:
+    """When a watch delivers a change after a failure, it should reset the failure count immediately."""
+    async with running(Source([START, DOWN, [3, item("a", "11"), FOREVER]])) as run:
+        await run.until(2)
+        assert run.connection.failures == 1
+        await run.until(5)
+        assert run.connection.failures == 0
+
+
+async def test_short_watches_that_make_progress_cause_no_list() -> None:
+    """When several watches each deliver a change and break immediately, it should keep watching."""
+    source = Source([START, *([item("a", version), DOWN] for version in ("11", "12", "13"))])
+    async with running(source) as run:
+        await run.until(30)
+    assert [call for _, call in source.calls[1:]] == ["WATCH '10'", "WATCH '11'", "WATCH '12'", "WATCH '13'"]
+
+
+@pytest.mark.parametrize(("broken", "failing"), [(1, False), (2, True)])
+async def test_open_watch_proves_nothing_after_two_broken_watches_and_a_failed_list(broken: int, failing: bool) -> None:
+    """When two watches break without an event and a list fails, it should not treat an open watch as recovery."""
+    source = Source([START, DOWN, *[[DOWN]] * (broken - 1), [600, DOWN], DOWN])
+    async with running(source) as run:
+        await run.until(620)
+        assert len(list_times(source)) == 2
+        assert source.open == 1
+        assert run.connection.failing is failing
+
+
+@pytest.mark.parametrize("intervals", [(1, 1), (10, 20)])
+async def test_missing_bookmarks_are_reported_as_a_timeout(intervals: tuple[int, int]) -> None:
+    """When bookmarks stop that were at least a second apart and regular within a factor of two, it should time out."""
+    bookmark, (first, second) = Bookmark("10"), intervals
+    async with running(Source([START, [bookmark, first, bookmark, second, bookmark, FOREVER]])) as run:
+        await run.until(101)
+        assert run.connection.last_error.reason == "Timeout"
+
+
+async def test_unlimited_silence_sets_no_timer() -> None:
+    """When silence has no limit, it should not give the event loop a timer with an infinite deadline."""
+    async with IdleTimeout() as idle:
+        with patch.object(asyncio.get_running_loop(), "call_at") as call_at:
+            idle.allow(math.inf)
+    call_at.assert_not_called()
