@@ -173,9 +173,10 @@ class Reflector(Generic[T]):
         self._watch_timeout = watch_timeout
         self._relist_period = relist_period
         self._stream_silence = timeouts.stream_silence(initial_list, request_timeout)
+        sensitive = getattr(source.resource, "sensitive", False)  # the resource of a test double may be only a name
         self._state = ReflectorState(
             name or str(source.resource),
-            StreamingLists(enabled=initial_list != "list"),
+            StreamingLists(enabled=initial_list != "list", sensitive=sensitive),
             unconfirmed_seconds=min(UNCONFIRMED_SECONDS, relist_period or math.inf),
             consistent_first_list=consistent_first_list,
         )

@@ -24,7 +24,13 @@ from informer.cache.pagination import Pagination
 from informer.cache.renewals import Renewals
 from informer.cache.restore_check import RestoreCheck
 from informer.cache.streaming_lists import StreamingLists
-from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
+from informer.core.errors import (
+    AnswerTooLargeError,
+    ApiError,
+    ItemTooLargeError,
+    StreamBrokenError,
+    TooManyBadObjectsError,
+)
 from informer.core.versions import is_older
 from informer.listerwatcher.protocol import ListOptions
 from informer.listerwatcher.storage_errors import is_storage_error
@@ -313,6 +319,8 @@ class ReflectorState:
                 self._on_failed_list(now)
                 return self.pagination.on_too_large(paginated=paginated)
             case Phase.LIST:
+                if isinstance(error, TooManyBadObjectsError):  # every page has arrived, so pagination works
+                    self.pagination.on_list()
                 self._on_failed_list(now)
             case Phase.STREAM:
                 self.lists_due = max(0, self.lists_due - 1)

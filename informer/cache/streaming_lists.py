@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from attrs import define
 
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, InformerError, TooManyBadObjectsError
 
 STREAM_ATTEMPTS = 3
 """The number of consecutive failed streams after which an ordinary list is tried."""
@@ -18,15 +18,18 @@ class StreamingLists:
     its initial events. So do two streams that end early, or three that fail in any way. If the ordinary list then
     succeeds, streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried
     again. It is also tried again if the third failure itself shows an outage, which may have ended just before the
-    ordinary list.
+    ordinary list, or if that stream was complete but exceeded `max_bad`.
 
     Attributes:
         enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
         problem: The reason for disabling streaming if the next ordinary list succeeds, or an empty string.
+        sensitive: Whether `problem` omits the message of an exception from outside this library, which may quote an
+            object.
     """
 
     enabled: bool
     problem: str = ""
+    sensitive: bool = False
     _failed: int = 0
     _unfinished: int = 0
 
@@ -36,7 +39,7 @@ class StreamingLists:
         return self.enabled and not self.problem and self._failed < STREAM_ATTEMPTS
 
     def on_opened(self) -> None:
-        """Record that the server accepted a stream. The stream counts as unfinished until `reset` is called."""
+        """Record that the server accepted a stream. The stream counts as unfinished until its list is complete."""
         self._unfinished += 1
 
     def on_error(self, error: Exception) -> bool:
@@ -50,12 +53,15 @@ class StreamingLists:
             self.problem = f"the server refuses streaming lists: {error}"
         elif reason == "UnmarkedList":
             self.problem = str(error)
+        elif isinstance(error, TooManyBadObjectsError):  # raised only at the end of a complete list
+            self._unfinished = 0
         elif self._unfinished >= 2:
             self.problem = "two streams ended before their list was complete"
         elif (self._failed >= STREAM_ATTEMPTS and not _is_outage(error)) or status in {403, 404, 500, 501}:
             # RBAC may allow list but not watch, a gateway may not support watches, and a server may have a bug that
             # affects only streaming lists.
-            self.problem = f"streaming lists fail: {error}"
+            may_quote_secret = self.sensitive and not isinstance(error, InformerError)
+            self.problem = f"streaming lists fail: {type(error).__name__ if may_quote_secret else error}"
         return status in {400, 405, 422} or reason == "UnmarkedList"
 
     def reset(self) -> None:
