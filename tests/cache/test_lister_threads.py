@@ -127,3 +127,10 @@ async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
     caches: dict[str, Any] = {"late": AddsNamespace(), "ns": bench.cache}
     assert names(Lister(WIDGETS, caches).list()) == ["a"]
     assert "added" in caches
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("read", [complete_list, complete_index])
+async def test_complete_read_does_not_omit_an_object_that_is_briefly_quarantined(read: Read) -> None:
+    """When an object is quarantined and repaired within one `require_complete` read, it should return it or raise."""
+    assert await outcomes([A, B], read, INVALID_A, A) == {"a b", IncompleteError}
