@@ -57,7 +57,7 @@ class EvictionMetrics:
         )
         self._throttled = Counter(
             "eviction_throttled",
-            "Attempts to evict a node's pods that the throttle skipped without sending a request.",
+            "How often the evictions of a node were postponed without a request, for example to back off after a rejection.",
             ["reason"],
             registry=registry,
         )
@@ -131,7 +131,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of throttle keys (nodes, PodDisruptionBudgets or pods) for which the last eviction was rejected.",
+            "The number of obstacles to evictions. A drain counts each blocking PodDisruptionBudget and each pod that is blocked for another reason, and evict_node counts each blocked node.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

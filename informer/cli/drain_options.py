@@ -107,8 +107,9 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--dry-run",
-        "change nothing, and print which pods would be evicted or blocked. --dry-run=server also fails if a "
-        "PodDisruptionBudget would block the drain even with all of its pods ready",
+        "change nothing, and print which pods would be evicted or blocked. Write --dry-run (the same as "
+        "--dry-run=client) or --dry-run=server. The latter also exits with 1 if a PodDisruptionBudget can never allow "
+        "an eviction",
         default="",
         values=_DRY_RUNS,
     )
@@ -142,8 +143,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--strict",
-        "fail instead of warning if a volume stays attached, a replacement pod is running on the node, or a "
-        "pod's termination is not confirmed",
+        "fail instead of warning if something may remain on the node: an attached volume, a pod that tolerates the "
+        "cordon and was recreated there, or an evicted pod whose kubelet has not confirmed that it has stopped",
     )
     add(
         "--parallel",

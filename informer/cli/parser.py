@@ -150,7 +150,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         type=lambda text: [text],  # `_Allow` appends to this list, and `parse` turns it into a check.
         default=[],
         metavar="KIND:FIELD",
-        help=f"validate a field. KIND is one of {', '.join(KINDS)}. FIELD is a path such as "
+        help=f"validate a field. KIND is the type of check: {', '.join(KINDS)}. For enum, list the values with "
+        "--allow. FIELD is a path such as "
         "spec.nodeDrainTimeout or spec.groups[*].tenant. Can be repeated",
     )
     command.add_argument(

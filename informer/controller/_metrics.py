@@ -170,7 +170,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Counter(
                 "informer_writes",
-                "Writes to the API server, including those that were skipped as no-ops.",
+                "Writes that reconciles requested, by outcome: sent to the API server, refused by it, or skipped as a no-op.",
                 ["manager", "resource", "verb", "outcome"],
                 registry=registry,
             ),
