@@ -180,3 +180,18 @@ async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, paren
     async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize), checks=invalid):
         await asyncio.sleep(1)
     assert results == [expected]
+
+
+@pytest.mark.parametrize("is_collected", [True, False])
+async def test_uncached_object_is_read_before_its_controller_is_replaced(server, parent, is_collected):
+    """When an uncached object had another controller at the last apply, it should be rejected only if it still has."""
+    async with stepping(server) as step:
+        await step(owned_by(parent | {"controller": True}))
+        successor = server.create(SECRETS, {"metadata": {"name": "successor", "namespace": "shop"}})
+        apply = owned_by(reference(successor, controller=True))
+        if is_collected:
+            server.delete(CONFIG_MAPS, "c", namespace="shop")
+            assert owners(await step(apply)) == ["successor"]
+        else:
+            with pytest.raises(ValueError, match="belongs to another controller: Secret parent"):
+                await step(apply)
