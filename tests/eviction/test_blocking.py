@@ -76,7 +76,9 @@ def test_callbacks_run_in_the_calling_thread(server, evictions, client):
 
 
 def test_failures_raise_as_in_asyncio(server, evictions, client):
-    """When a node or a callback fails, it should raise the same exception as the asyncio function."""
+    """When a node cannot be drained or a callback raises, `blocking.drain` should raise the same exception as the
+    asynchronous `drain`.
+    """
     with pytest.raises(ZeroDivisionError):
         blocking.drain(client, "one", on_cordon=lambda _: 1 / 0, **OPTIONS)
     assert not is_cordoned(server, "one")
@@ -89,7 +91,7 @@ def test_failures_raise_as_in_asyncio(server, evictions, client):
 
 
 def test_arguments_are_forwarded(client, monkeypatch):
-    """When a drain is started, it should pass every option to the asyncio function."""
+    """When `blocking.drain` is called, it should forward every keyword argument to the asynchronous `drain`."""
     options = {name: name for name in eviction.drain.__kwdefaults__} | {"on_progress": None, "on_cordon": None}
 
     async def report(_api, _nodes, **arguments):

@@ -38,14 +38,18 @@ def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
 
 
 def test_a_spared_pod_is_never_skipped(world) -> None:
-    """When a blocking PDB does not protect unready pods, it should skip only the ready pods."""
+    """When a PDB allows no disruption but has enough healthy pods, `BudgetIndex` should skip the eviction of a ready
+    pod and still try an unready pod.
+    """
     world.index.set(budget(currentHealthy=1, desiredHealthy=1))
     unready = pod("web-1", ready=False)
     assert tried(world, FIRST, unready) == [unready]
 
 
 def test_pods_take_turns_as_the_probe(world) -> None:
-    """When each probe is rejected, it should next probe the pod that was tried least recently."""
+    """When the server rejects each probe (an eviction sent although the cached PDB blocks it), `BudgetIndex` should
+    choose the least recently tried pod for the next probe.
+    """
     for expected in (FIRST, SECOND, FIRST):
         world.clock.advance(30)
         assert tried(world, FIRST, SECOND) == [expected]
@@ -53,7 +57,9 @@ def test_pods_take_turns_as_the_probe(world) -> None:
 
 
 def test_a_probe_is_reserved_for_five_seconds(world) -> None:
-    """When the next probe belongs to another node's pod, it should wait five seconds for that node and no longer."""
+    """When it is another node's turn to send a probe (an eviction sent although the cached PDB blocks it),
+    `BudgetIndex` should wait five seconds for that node, and then let this node send the probe.
+    """
     respond(world, FIRST, BLOCKED)
     world.block("n2", SECOND)
     world.clock.advance(35)
@@ -65,7 +71,9 @@ def test_a_probe_is_reserved_for_five_seconds(world) -> None:
 
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
 def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, expected) -> None:
-    """When a blocking status arrives, it should restart the probe's timer only if the PDB did not block before."""
+    """When a PDB update allows no disruption, `BudgetIndex` should restart the 30 s wait for the next trial eviction
+    only if the PDB allowed disruptions before that update.
+    """
     world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
     world.clock.advance(10)
@@ -75,7 +83,9 @@ def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, 
 
 @pytest.mark.parametrize(("refusal", "expected"), [(BLOCKED, [SECOND]), (TIMED_OUT, [FIRST, SECOND])])
 def test_a_pdb_that_needs_all_pods_has_each_tried_once(world, refusal, expected) -> None:
-    """When a PDB requires all of its pods, it should try each pod until the server has responded about that pod."""
+    """When a PDB requires all of its pods to stay available, `BudgetIndex` should still try to evict each pod once. A
+    request that times out does not count as that attempt.
+    """
     world.index.set(needs_all_pods())
     respond(world, FIRST, refusal)
     assert tried(world, FIRST, SECOND) == expected
@@ -83,7 +93,9 @@ def test_a_pdb_that_needs_all_pods_has_each_tried_once(world, refusal, expected)
 
 @pytest.mark.parametrize(("healthy", "woken"), [(2, []), (1, ["n1"])])
 def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy, woken) -> None:
-    """When a PDB that requires all of its pods loses one, it should wake its nodes without shortening their delay."""
+    """When a PDB requires all of its pods and one becomes unhealthy, `BudgetIndex` should call `wake` for the waiting
+    node without shortening that node's retry delay.
+    """
     world.index.set(needs_all_pods())
     world.block("n1")
     world.index.set(needs_all_pods(healthy))
@@ -101,7 +113,9 @@ def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy,
     ],
 )
 def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting, current, retry_in) -> None:
-    """When a pod has finished, it should release the node only if that pod was blocked while it was running."""
+    """When a pod has run to completion, `release_finished` should shorten its node's retry delay only if a PDB blocked
+    that pod while it was running.
+    """
     respond(world, rejected, BLOCKED)
     world.block("n1", waiting)
     world.index.release_finished("n1", [current])
@@ -113,7 +127,9 @@ def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting,
     [(0, FIRST, None, ["n2"]), (1, FIRST, 0, []), (0, FINISHED, 0, []), (1, FINISHED, 1, [])],
 )
 def test_an_accepted_eviction_corrects_the_cached_status(world, allowed, evicted, headroom, woken) -> None:
-    """When a protected pod is evicted, it should use up a disruption, or wake the other nodes if none was allowed."""
+    """When the server accepts the eviction of a running pod, `BudgetIndex` should decrement the cached
+    `disruptionsAllowed`. If that was already 0, the cache is stale, so it should wake the other waiting nodes.
+    """
     world.index.set(budget(allowed=allowed))
     world.block("n2", SECOND)
     respond(world, evicted, None)

@@ -107,7 +107,9 @@ VERDICTS: dict[str, tuple[list[dict[str, Any]], PodRef, str]] = {
 def test_verdict_predicts_the_api_server(
     world: IndexHarness, budgets: list[dict[str, Any]], ref: PodRef, verdict: str
 ) -> None:
-    """When PDBs are cached, it should predict the server's decision, or return "unknown" if it cannot."""
+    """When PDBs are cached, `BudgetIndex.verdict` should predict whether the API server would accept a pod's eviction,
+    or return "unknown" if it cannot tell.
+    """
     for one in budgets:
         world.index.set(one)
     assert world.index.verdict(ref) == verdict
@@ -202,7 +204,9 @@ def test_pod_without_identity_is_rejected(missing: str) -> None:
 
 
 def test_stale_blocking_status_is_unknown() -> None:
-    """When a blocking status is older than `probe_every`, it should make no prediction."""
+    """When a cached PDB that allows no disruption has had no update for over `probe_every` seconds,
+    `BudgetIndex.verdict` should return "unknown" instead of "blocked".
+    """
     world = IndexHarness(probe_every=300)
     world.index.set(budget())
     world.clock.advance(300)
@@ -214,7 +218,9 @@ def test_stale_blocking_status_is_unknown() -> None:
 
 
 def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
-    """When a PDB is quarantined, it should make no prediction for that namespace until the PDB is fixed."""
+    """When the informer quarantines an invalid PDB, `BudgetIndex.verdict` should return "unknown" for pods in that
+    namespace until the PDB is fixed or deleted.
+    """
 
     class Entry:
         key = "default/broken"
@@ -236,7 +242,9 @@ def test_pdb_without_a_namespace_is_rejected(world: IndexHarness) -> None:
 
 
 def test_budget_of_names_only_a_pdb_that_restricts_the_pod(world) -> None:
-    """When a PDB selects a pod and does not spare it, it should name that PDB and report its allowed disruptions."""
+    """When a PDB matches a pod, `budget_of` should return that PDB unless the pod is exempt because it is unready, and
+    `headroom` should return the PDB's `disruptionsAllowed`.
+    """
     world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
     assert world.index.budget_of(pod()) == ("default", "web")
     assert world.index.budget_of(pod(ready=False)) is None
@@ -244,7 +252,7 @@ def test_budget_of_names_only_a_pdb_that_restricts_the_pod(world) -> None:
 
 
 def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
-    """When a deleted object has neither a name nor a key, it should keep the PDBs that it knows."""
+    """When `BudgetIndex.drop` is given an object without a name, such as `{}`, it should keep its cached PDBs."""
     world.index.set(budget())
     world.index.drop({})
     assert world.index.verdict(pod()) == "blocked"
@@ -254,7 +262,9 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 
 
 def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> None:
-    """When the PDB allows a disruption again, the key should be woken at once and allowed a second after its rejection."""
+    """When a PDB allows a disruption again, `BudgetIndex` should call `wake` for the blocked node and end that node's
+    retry delay early.
+    """
     world.index.set(budget())
     world.block("n1")
     world.clock.advance(7)
@@ -264,7 +274,9 @@ def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> 
 
 
 def test_flapping_pdb_keeps_attempts_a_second_apart(world: IndexHarness) -> None:
-    """When the PDB changes ten times a second, an attempt should still be a second away from its rejection."""
+    """When a PDB flips between blocking and allowing ten times a second, a blocked node should still wait a full second
+    after its rejected eviction.
+    """
     world.index.set(budget())
     world.block("n1")
     for _ in range(9):
@@ -293,7 +305,7 @@ def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness
 
 
 def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
-    """When an unrelated PDB allows disruptions, it should not wake the key."""
+    """When a PDB for other pods or in another namespace allows disruptions, it should not wake the blocked node."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(budget("db", selector={"matchLabels": {"app": "db"}}, allowed=5))
@@ -313,7 +325,7 @@ def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
     ids=["stale", "negative", "no status"],
 )
 def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When a PDB's status is stale, missing or has a negative `disruptionsAllowed`, it should wake no key."""
+    """When a PDB's status is stale, missing or has a negative `disruptionsAllowed`, it should wake no blocked node."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(changed)
@@ -321,7 +333,9 @@ def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, 
 
 
 def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) -> None:
-    """When a PDB is deleted, its waiting keys should be woken, unless another PDB still holds them."""
+    """When a PDB is deleted, `BudgetIndex` should wake a node that waited for it, unless another PDB still blocks that
+    node's pod.
+    """
     world.index.set(budget())
     world.index.set(budget("other"))
     world.block("n1")
@@ -332,7 +346,9 @@ def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) ->
 
 
 def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
-    """When a PDB no longer selects the pod, the key should be woken whatever the allowed disruptions."""
+    """When a PDB's selector stops matching a blocked pod, `BudgetIndex` should wake that pod's node, although the PDB
+    still allows no disruption.
+    """
     world.index.set(budget())
     world.block("n1")
     world.index.set(budget(selector={"matchLabels": {"app": "other"}}))
@@ -340,7 +356,9 @@ def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
 
 
 def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
-    """When an eviction is rejected before the watch delivers the PDB, that PDB should still wake the key later."""
+    """When an eviction is rejected before the watch delivers the PDB, `BudgetIndex` should still wake the pod's node
+    once that PDB allows a disruption.
+    """
     world.block("n1")
     world.index.set(budget())
     assert world.take_woken() == []
@@ -349,7 +367,9 @@ def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
 
 
 def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
-    """When a pod's labels are unknown, any PDB in its namespace that allows a disruption should wake the key."""
+    """When a blocked pod's labels are unknown, any PDB in its namespace that allows a disruption should wake the pod's
+    node.
+    """
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
     world.index.set(budget(allowed=1))
@@ -357,7 +377,9 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: Index
 
 
 def test_headroom_during_the_attempt_is_not_missed(world: IndexHarness) -> None:
-    """When the PDB changes while the rejection is still on its way, the key should not wait out its interval."""
+    """When a PDB starts to allow a disruption while an eviction's rejection is still in flight, `BudgetIndex` should
+    wake the node and let it retry after 1 s instead of 30 s.
+    """
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
     assert permit
@@ -388,8 +410,9 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
     ],
 )
 def test_deselection_during_the_attempt_wakes_the_key(world, before, method, changed, is_woken) -> None:
-    """When a PDB is deleted or changes its selector while an eviction is in flight, the key should be woken if that
-    frees its pod, and only once."""
+    """When a PDB is deleted or changes its selector while an eviction is in flight, `BudgetIndex` should wake the node
+    if the change unblocks the pod, and only once.
+    """
     for one in before:
         world.index.set(one)
     rejection = Refusal(RefusalKind.SEVERAL_BUDGETS, "several") if len(before) > 1 else BLOCKED
@@ -404,7 +427,9 @@ def test_deselection_during_the_attempt_wakes_the_key(world, before, method, cha
 
 
 def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> None:
-    """When the server rejects an eviction that the cached status allows, it should not retry every second."""
+    """When the server rejects an eviction that the cached PDB status already allowed beforehand, `BudgetIndex` should
+    not wake the node, because the node would then retry every second.
+    """
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
     assert permit
@@ -415,7 +440,9 @@ def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> Non
 
 
 def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
-    """When a PDB allows one disruption while three attempts are in flight, it should release only one key."""
+    """When a PDB starts to allow one disruption while rejections for three nodes are in flight, `BudgetIndex` should
+    wake only one of those nodes.
+    """
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
     mark = world.throttle.mark()
@@ -429,7 +456,9 @@ def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
 def test_key_that_stopped_waiting_uses_no_disruption(world: IndexHarness, ended: str) -> None:
-    """When an older key's wait has ended without the PDB, the allowed disruptions should go to the next."""
+    """When the first blocked node has stopped waiting, for example because its retry succeeded, `BudgetIndex` should
+    give the PDB's next disruption to the second node.
+    """
     world.index.set(budget())
     world.block("n1")
     if ended == "forget":
@@ -445,7 +474,9 @@ def test_key_that_stopped_waiting_uses_no_disruption(world: IndexHarness, ended:
 
 
 def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
-    """When a waiting node left the cluster, the allowed disruptions should go to the next that waits."""
+    """When `prune` has removed a blocked node from the throttle, `BudgetIndex` should give the PDB's next disruption to
+    the next blocked node.
+    """
     world.index.set(budget())
     world.block("n1")
     world.block("n2")
@@ -534,7 +565,9 @@ async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None
 
 
 async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> None:
-    """When a PDB allows two and ten of its pods are on the node, two should be tried and the others wait for a change."""
+    """When a PDB allows two disruptions and ten of its pods are on the node, `evict_node` should send two evictions and
+    report the other eight pods as blocked.
+    """
     api = FakeApi()
     world.index.set(budget(allowed=2))
     pods = [pod(f"web-{number}") for number in range(10)]
@@ -544,7 +577,9 @@ async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> 
 
 
 async def test_blocking_pdb_is_probed_periodically() -> None:
-    """When the cached status keeps blocking, it should still send one eviction per `probe_every`."""
+    """When the cached PDB never allows a disruption, `evict_node` should still send one eviction every `probe_every`
+    seconds, in case the cache is stale.
+    """
     world = IndexHarness(probe_every=300)
     api = FakeApi({"web-0": pdb_rejection()})
     world.index.set(budget())
@@ -561,7 +596,9 @@ async def test_blocking_pdb_is_probed_periodically() -> None:
 
 
 async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> None:
-    """When a probe succeeds despite a blocking cached status, it should evict the other pods in the same pass."""
+    """When a trial eviction succeeds although the cached PDB allows no disruption, `evict_node` should evict the PDB's
+    other pods in the same call.
+    """
     api = FakeApi()
     world.index.set(budget())
     pods = [pod(f"web-{number}") for number in range(20)]
@@ -574,7 +611,9 @@ async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> No
 
 
 async def test_one_probe_covers_all_pods_of_a_pdb(world: IndexHarness) -> None:
-    """When a stale status is confirmed by one rejection, it should skip the PDB's other pods on all nodes."""
+    """When one rejected eviction confirms that a PDB still blocks, `evict_node` should send no eviction for that PDB's
+    other pods, on any node.
+    """
     api = FakeApi({f"web-{number}": pdb_rejection() for number in range(20)})
     world.index.set(budget())
     pods = [pod(f"web-{number}") for number in range(20)]
@@ -587,7 +626,9 @@ async def test_one_probe_covers_all_pods_of_a_pdb(world: IndexHarness) -> None:
 
 
 async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
-    """When a PDB allows two and the first two pods turn out to be gone, the next two should be tried in the same pass."""
+    """When a PDB allows two disruptions and the first two pods are already deleted, `evict_node` should evict the next
+    two pods in the same call.
+    """
     api = FakeApi({"web-0": GONE, "web-1": GONE})
     world.index.set(budget(allowed=2))
     pods = [pod(f"web-{number}") for number in range(4)]
@@ -596,7 +637,9 @@ async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
 
 
 async def test_timed_out_probe_ends_the_pass(world: IndexHarness) -> None:
-    """When the probe times out, it should not try the PDB's other pods."""
+    """When the cached PDB allows no disruption and the periodic trial eviction times out, `evict_node` should not try
+    the PDB's other pods.
+    """
     api = FakeApi({f"web-{number}": TimeoutError() for number in range(20)})
     world.index.set(budget())
     world.clock.advance(31)
@@ -621,7 +664,9 @@ async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(worl
 
 
 async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
-    """When a PDB allows no disruption and a webhook denies the probe, it should not try the other pods."""
+    """When the cached PDB allows no disruption and a webhook denies the periodic trial eviction, `evict_node` should
+    not try the PDB's other pods.
+    """
     api = FakeApi({"web-0": WEBHOOK_DENIAL})
     world.index.set(budget())
     world.clock.advance(31)

@@ -84,7 +84,7 @@ async def test_client_retries_never_repeat_an_eviction(
 
 
 async def test_connection_failure_is_transient(client: str) -> None:
-    """When no server listens, it should be a transient rejection, not an exception of the client."""
+    """When the connection is refused, `evict` should return a TRANSIENT rejection instead of raising."""
     async with open_client(client, "http://127.0.0.1:9", retries=None) as api:
         refusal = (await evict(api, PodRef(name="web-0", namespace="default", uid="u"), timeout=30)).refusal
     assert refusal is not None

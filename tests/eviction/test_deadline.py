@@ -34,8 +34,8 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
     ],
 )
 def test_clamp_only_shortens_and_exactly(start: float, timeout: Any, wanted: Requeue, expected: float | None) -> None:
-    """When the deadline is nearer than the requeue delay, it should return exactly the remaining time, at any clock
-    value.
+    """When the deadline comes before a requeue is due, `Deadline.clamp` should shorten the delay to exactly the
+    remaining time, without a floating-point error.
     """
     deadline = Deadline.since(START, timeout, now=START, clock=Clock(start))
     assert deadline.clamp(wanted).delay == expected
@@ -99,7 +99,7 @@ def test_backward_clock_does_not_extend_the_deadline() -> None:
 
 
 def test_zero_timeout_is_unlimited_or_expired_as_chosen() -> None:
-    """When the timeout is zero, it should be unlimited or expired, as the `zero` argument selects."""
+    """When the timeout is zero, a `Deadline` should be unlimited by default, and expired with `zero="expired"`."""
     assert not Deadline.since(START, 0, now=START).expired
     assert Deadline.since(START, 0, zero="expired", now=START).expired
 
@@ -161,7 +161,9 @@ def test_the_real_clocks_are_the_default() -> None:
 
 
 def test_a_timer_that_fires_a_moment_early_finds_the_deadline_expired(clock) -> None:
-    """When less than a microsecond remains, it should count as expired, so that no extra pass is needed."""
+    """When less than a microsecond remains, a `Deadline` should count as expired, so that a timer that fires slightly
+    early causes no extra reconcile.
+    """
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(10 - 1e-7)
     assert deadline.expired

@@ -100,7 +100,9 @@ async def test_dry_run_is_sent_in_the_query(api: FakeApi) -> None:
 async def test_each_response_maps_to_an_outcome(
     api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None
 ) -> None:
-    """When an eviction succeeds or fails, it should return the matching outcome without a retry."""
+    """When the server responds, `evict` should return the matching `Outcome`, such as GONE for a 404, without repeating
+    the request.
+    """
     api.answers["web-0"] = answer
     result = await evict(api, pod("web-0"))
     assert result.outcome is outcome
@@ -233,8 +235,8 @@ async def test_api_object_is_accepted_as_a_client(api: FakeApi) -> None:
     ids=["none", "url", "object", "class", "other class"],
 )
 async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> None:
-    """When something cannot send requests, it should be rejected with an error that names it, before the throttle
-    counts an attempt.
+    """When the client argument is not an API client, for example a URL, `evict` and `evict_node` should raise a
+    TypeError, and the throttle should not count an attempt.
     """
     throttle = EvictionThrottle()
     with pytest.raises(TypeError, match=r"cannot evict with this client: .*ApiClient.*kubernetes_asyncio"):
@@ -278,7 +280,9 @@ async def test_rejected_v1_falls_back_to_v1beta1() -> None:
 
 
 async def test_unhashable_client_skips_discovery() -> None:
-    """When a client cannot be a weak key, it should evict without discovery."""
+    """When a client is unhashable, so that its API discovery result cannot be cached, `evict` should send the eviction
+    without a discovery request.
+    """
 
     @frozen(eq=True, unsafe_hash=False)
     class Values:
@@ -307,7 +311,9 @@ async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: Evi
 async def test_throttled_pass_sends_nothing_and_keeps_its_message(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When the node is throttled, it should send no request and return the same message."""
+    """When `evict_node` is called again during a node's retry delay, it should send no request and return the same
+    message as the previous call.
+    """
     api.answers = {"a": pdb_rejection(), "b": pdb_rejection("db"), "c": OVERLOAD}
     pods = [pod("a"), pod("b"), pod("c")]
     first = await evict_node(api, ("n1", "uid"), pods, throttle=throttle)
@@ -322,7 +328,9 @@ async def test_throttled_pass_sends_nothing_and_keeps_its_message(
 
 
 async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When no pod is blocked any more, it should clear the node's key and not requeue."""
+    """When a previously blocked pod is evicted, `evict_node` should remove the node from the throttle and request no
+    requeue.
+    """
     api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
     clock.advance(30)
@@ -336,7 +344,7 @@ async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: Evicti
 async def test_node_without_pods_to_evict_is_cleared(
     api: FakeApi, throttle: EvictionThrottle, pods: list[PodRef]
 ) -> None:
-    """When no pod is left to evict, it should drop the node's delay."""
+    """When a blocked node has no pod left to evict, `evict_node` should clear that node's retry delay."""
     api.answers = {"b": pdb_rejection()}
     await evict_node(api, "n1", [pod("b")], throttle=throttle)
     result = await evict_node(api, "n1", pods, throttle=throttle)
@@ -408,7 +416,7 @@ async def test_concurrency_is_bounded(api: FakeApi, throttle: EvictionThrottle) 
 
 @pytest.mark.parametrize("how", ["cancelled", "bug"])
 async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: EvictionThrottle, how: str) -> None:
-    """When a pass is cancelled or raises, it should delay the node for one interval."""
+    """When `evict_node` is cancelled or raises, the throttle should delay the node's next attempt by one interval."""
     api.answers = {"a": KeyError("bug") if how == "bug" else lambda: asyncio.sleep(3600)}
     task = asyncio.create_task(evict_node(api, "n1", [pod("a")], throttle=throttle))
     await asyncio.sleep(1)

@@ -41,7 +41,9 @@ async def test_eviction_deletes_only_the_pod_with_that_uid(
 async def test_each_rejection_is_classified_over_http(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When the server rejects an eviction, it should derive the kind from the HTTP response."""
+    """When the server rejects an eviction, `evict` should derive the `RefusalKind` from the HTTP response, for example
+    BUDGET for a blocking PDB.
+    """
     server.create(BUDGETS, budget("full", {"app": "full"}, allowed=0))
     server.create(BUDGETS, budget("stale", {"app": "stale"}, allowed=1))
     server.patch(BUDGETS, "stale", {"spec": {"minAvailable": 9}})

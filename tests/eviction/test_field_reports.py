@@ -47,8 +47,8 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When one node is blocked, one is not, and a third leaves and rejoins, it should throttle each separately and keep
-    requeuing every 2 s, despite wall clock jumps.
+    """When PDBs block two nodes, one of which leaves and rejoins the cluster, and a third node is not blocked, the
+    throttle should treat each node separately. Reconciles continue every 2 s, even if the wall clock jumps.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -85,7 +85,9 @@ async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
 async def test_two_tasks_for_one_node_send_one_request(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When two tasks ask for n1 in the same instant, exactly one should win; a new process should try at once."""
+    """When two tasks call `evict_node` for the same node at once, only one should send the eviction. A new throttle, as
+    after a restart, should allow another attempt immediately.
+    """
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     ref = create(server, "db-1", "db")
     throttle = EvictionThrottle(30)
@@ -126,7 +128,9 @@ def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expe
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["30", "2", "raise"])), ids="-".join)
 def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> None:
-    """When one part raises, the others' earliest delay should stand, and the exception be reported."""
+    """When one of three `PassResults.collect` blocks raises, `requeue` should be the earliest delay of the other two,
+    and `errors` should contain the exception.
+    """
     results = PassResults(clock=Clock())
     for part in order:
         with results.collect(part) as report:
@@ -176,8 +180,8 @@ def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: boo
 def test_clamp_handles_missing_and_future_times(
     started: float | None, timeout: float | None, wanted: Requeue, expected: float
 ) -> None:
-    """When the timeout, start or delay is absent, or the start is in the future, it should return the earlier of the
-    delay and any deadline.
+    """When the timeout, start time or requeue delay is absent, or the start is in the future, `Deadline.clamp` should
+    return the shorter of the delay and the remaining time, ignoring whichever is absent.
     """
     began = None if started is None else START + timedelta(seconds=started)
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected
@@ -244,7 +248,9 @@ ANSWERS = {
 async def test_each_response_gets_its_kind_and_delay(
     server: FakeApiServer, api: ApiClient, answer: faults.Answer, kind: str, wait: float | None
 ) -> None:
-    """When the server accepts or rejects an eviction, it should return the matching kind, requeue and message."""
+    """When the server accepts or rejects an eviction, `evict_node` should return the matching `Outcome` or
+    `RefusalKind` and requeue delay. The message for a rejection should name the node and the pod.
+    """
     server.faults.add(match(subresource="eviction"), answer)
     throttle = EvictionThrottle(30, clock=asyncio.get_running_loop().time)
     ref = PodRef(name="web-0", namespace="default", uid="U1")

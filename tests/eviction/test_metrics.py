@@ -13,7 +13,9 @@ from .test_budgets import pod as labelled
 
 
 async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
-    """When passes run, it should record their metrics without node or pod names in the labels."""
+    """When `evict_node` is given `EvictionMetrics`, it should record attempts, throttled calls and latencies without
+    node or pod names in the labels.
+    """
     clock, registry = Clock(), CollectorRegistry()
     throttle = EvictionThrottle(30, clock=clock)
     metrics = EvictionMetrics(registry, throttle=throttle)
@@ -51,7 +53,9 @@ async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
 
 
 async def test_overload_has_its_own_labels() -> None:
-    """When the server is overloaded, it should label both the request and the throttled pass as an overload."""
+    """When the API server is overloaded, the metrics should count the rejected eviction with `result="overloaded"`, and
+    the next throttled call with `reason="overload"`.
+    """
     registry, throttle = CollectorRegistry(), EvictionThrottle(30, clock=Clock())
     metrics = EvictionMetrics(registry, throttle=throttle)
     api = FakeApi({"a": OVERLOAD})
@@ -62,7 +66,9 @@ async def test_overload_has_its_own_labels() -> None:
 
 
 def test_releases_without_a_resume_do_not_pile_up() -> None:
-    """When released nodes are never tried again, it should keep a bounded number of release times."""
+    """When PDBs unblock 10,000 nodes that are never retried, `EvictionMetrics` should keep only the last ten minutes of
+    their timestamps.
+    """
     clock = Clock()
     metrics = EvictionMetrics(CollectorRegistry(), throttle=EvictionThrottle(30, clock=clock))
     for number in range(10_000):
@@ -81,7 +87,9 @@ def test_duplicate_registration_is_rejected() -> None:
 
 @pytest.mark.parametrize(("seconds", "recorded"), [(600, 600), (601, 0)])
 def test_old_release_is_not_recorded_as_a_resume_latency(throttle, clock, seconds, recorded) -> None:
-    """When a node's next successful attempt is over ten minutes after its release, it should record no latency."""
+    """When a node's evictions succeed more than ten minutes after a PDB unblocked it, `EvictionMetrics` should not
+    record that time in `eviction_resume_latency_seconds`.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=throttle)
     metrics.released("n1")

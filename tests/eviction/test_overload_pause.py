@@ -13,7 +13,9 @@ OVERLOAD = Refusal(kind=RefusalKind.OVERLOADED, message="too many requests")
 
 @pytest.mark.parametrize(("started", "wait"), [(9, 1), (10, 1), (11, 2)])
 def test_only_a_later_attempt_increases_the_pause(started: float, wait: float) -> None:
-    """When a second attempt is rejected, it should double the pause only if it began after the first rejection."""
+    """When an overloaded server rejects a second eviction, `OverloadPause` should double its pause only if that
+    eviction began after the first rejection.
+    """
     pause = OverloadPause()
     pause.extend(OVERLOAD, now=10, started=5)
     pause.extend(OVERLOAD, now=20, started=started)
@@ -22,7 +24,9 @@ def test_only_a_later_attempt_increases_the_pause(started: float, wait: float) -
 
 @pytest.mark.parametrize(("started", "wait"), [(9, 2), (10, 2), (11, 1)])
 def test_only_a_later_attempt_resets_the_pause(started: float, wait: float) -> None:
-    """When an attempt gets a normal response, it should reset the backoff only if it began after the overload."""
+    """When an eviction gets a normal response, `OverloadPause` should reset its backoff only if that eviction began
+    after the server reported the overload.
+    """
     pause = OverloadPause()
     pause.extend(OVERLOAD, now=10, started=5)
     pause.answered(started=started)
@@ -31,7 +35,9 @@ def test_only_a_later_attempt_resets_the_pause(started: float, wait: float) -> N
 
 
 def test_later_rejection_does_not_shorten_the_pause() -> None:
-    """When a rejection without Retry-After follows one with it, it should keep the later end."""
+    """When an overload response with `Retry-After: 20` is followed by one without that header, `OverloadPause` should
+    still pause for the full 20 s.
+    """
     pause = OverloadPause()
     pause.extend(evolve(OVERLOAD, retry_after=20), now=10, started=5)
     pause.extend(OVERLOAD, now=11, started=5)
@@ -39,7 +45,9 @@ def test_later_rejection_does_not_shorten_the_pause() -> None:
 
 
 def test_pause_stays_at_its_maximum_in_a_long_overload() -> None:
-    """When an overload lasts for more rejections than a float can be doubled, it should still pause for 30 s."""
+    """When an overloaded server rejects 2,000 evictions in a row, `OverloadPause` should stay at its maximum of 30 s
+    instead of overflowing a float.
+    """
     pause = OverloadPause()
     for now in range(2001):
         pause.extend(OVERLOAD, now=now, started=now)

@@ -19,7 +19,9 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def test_elapsed_time_is_subtracted_from_delays() -> None:
-    """When a pass takes 20 s after a delay of 30 s was reported, it should have 10 s left, and none after 40 s."""
+    """When a requeue after 30 s is added to `PassResults`, `requeue` should return 10 s once 20 s have passed, and
+    `Requeue.NOW` once 40 s have passed.
+    """
     clock = Clock()
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(30))
@@ -55,8 +57,8 @@ def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
 
 @pytest.mark.parametrize("by", ["add", "collect", "report"])
 def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> None:
-    """When a deadline expires during a pass, it should requeue immediately despite the floor, but only once, to avoid a
-    hot loop.
+    """When a deadline expires during a reconcile, `PassResults` should requeue immediately despite its minimum delay
+    (`floor`). The next reconcile should respect the minimum again, to avoid a hot loop.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -82,7 +84,9 @@ def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> N
 
 
 def test_nested_results_keep_their_deadline() -> None:
-    """When the results of a pool are reported to those of the cluster, the cluster's floor should not delay the pool's deadline."""
+    """When a requeue with a deadline in 3 s is forwarded from one `PassResults` to another whose minimum delay
+    (`floor`) is 5 s, the result should still be 3 s.
+    """
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
     pool.add("node", Requeue.after(30), deadline=Deadline.since(START, 3, now=START, clock=clock))
@@ -91,7 +95,9 @@ def test_nested_results_keep_their_deadline() -> None:
 
 
 def test_failed_part_is_requeued() -> None:
-    """When a part raises before it reports, it should be requeued, no later than its deadline."""
+    """When a `PassResults.collect` block raises before it reports a requeue, the result should be a requeue after 30 s,
+    or at the block's deadline if that is sooner.
+    """
     clock = Clock()
     results = PassResults(clock=clock)
     with results.collect("a"):
@@ -103,7 +109,9 @@ def test_failed_part_is_requeued() -> None:
 
 
 def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
-    """When a part keeps raising after its deadline, it should requeue immediately only the first time."""
+    """When a `PassResults.collect` block raises in every reconcile after its deadline, only the first reconcile should
+    be requeued immediately.
+    """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
 
@@ -118,7 +126,9 @@ def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
 
 
 def test_exception_keeps_all_reported_requeues() -> None:
-    """When one part raises, it should keep every reported requeue, including that part's own."""
+    """When a `PassResults.collect` block reports a requeue and then raises, both the requeue and the exception should
+    be kept.
+    """
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
         report(Requeue.after(30))
@@ -135,7 +145,7 @@ def test_exception_keeps_all_reported_requeues() -> None:
 
 
 def test_several_exceptions_of_one_part_are_all_kept() -> None:
-    """When a part raises twice, neither should be lost."""
+    """When two `PassResults.collect` blocks with the same name raise, both exceptions should be kept."""
     results = PassResults(clock=Clock())
     for text in ("one", "two"):
         with results.collect("a"):
@@ -149,13 +159,15 @@ def test_several_exceptions_of_one_part_are_all_kept() -> None:
 
 
 def test_no_errors_raise_nothing() -> None:
-    """When nothing went wrong, it should not raise."""
+    """When no exception was collected, `PassResults.raise_errors` should not raise."""
     PassResults().raise_errors()
 
 
 @pytest.mark.parametrize("error", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
 def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
-    """When the task is cancelled inside a part, it should propagate the cancellation and keep the reported requeue."""
+    """When a `PassResults.collect` block raises CancelledError, SystemExit or the like, the exception should propagate,
+    and the requeue that the block reported should be kept.
+    """
     results = PassResults(clock=Clock())
 
     def part() -> None:
@@ -169,7 +181,7 @@ def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
 
 
 async def test_a_cancelled_pass_ends() -> None:
-    """When a pass hangs in one part and its task is cancelled, it should end there."""
+    """When a task is cancelled inside a `PassResults.collect` block, it should end instead of running the next block."""
 
     async def one_pass() -> None:
         results = PassResults(clock=Clock())
@@ -202,8 +214,8 @@ async def test_a_cancelled_pass_ends() -> None:
 def test_floor_and_ceiling_never_delay_a_deadline(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
-    """When a floor is set, it should apply unless it would delay the requeue past an upcoming deadline, wherever the
-    requeue was clamped.
+    """When `PassResults` has a minimum (`floor`) or maximum (`ceiling`) delay, it should apply them, but never postpone
+    a requeue past an upcoming deadline.
     """
     deadline = None
     if left is not None:
@@ -229,7 +241,9 @@ def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
 def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_seconds, expected) -> None:
-    """When a block ends without a report, it should be requeued at its deadline, or now if that expired in the block."""
+    """When a `PassResults.collect` block with a deadline reports no requeue, the result should be a requeue at that
+    deadline, or immediately if the deadline expired inside the block.
+    """
     results = PassResults(floor=5, clock=clock)
     with results.collect("a", deadline=Deadline.since(START, 10, now=START, clock=clock)):
         clock.advance(block_seconds)
@@ -237,7 +251,9 @@ def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_second
 
 
 def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> None:
-    """When a block reports nothing and its deadline is absent, unlimited or expired, it should not be requeued."""
+    """When a `PassResults.collect` block reports no requeue and its deadline is absent, unlimited or already expired,
+    the result should be `Requeue.DONE`.
+    """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
     clock.advance(10)
@@ -248,20 +264,20 @@ def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> N
 
 
 def test_a_number_in_place_of_a_requeue_names_the_argument() -> None:
-    """When a number is reported, it should raise an error that names the argument and the fix."""
+    """When `PassResults.add` is given a number, it should raise a TypeError that suggests `Requeue.after(seconds)`."""
     with pytest.raises(TypeError, match=r"^requeue must be a Requeue or None, not int; .*Requeue\.after\(seconds\)"):
         PassResults().add("a", 30)  # type: ignore[arg-type]  # the mistake under test
 
 
 def test_equal_bounds_give_a_fixed_delay(clock) -> None:
-    """When the floor equals the ceiling, it should return that delay."""
+    """When the minimum (`floor`) and maximum (`ceiling`) delay are both 5 s, `PassResults` should requeue after 5 s."""
     results = PassResults(floor=5, ceiling=5, clock=clock)
     results.add("a", Requeue.NOW)
     assert results.requeue == Requeue.after(5)
 
 
 def test_a_finished_part_does_not_hide_later_parts(clock) -> None:
-    """When the first part needs no requeue, it should still return the requeue of the second."""
+    """When `Requeue.DONE` is added before a requeue after 5 s, `PassResults` should still requeue after 5 s."""
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
     results.add("b", Requeue.after(5))
@@ -269,7 +285,9 @@ def test_a_finished_part_does_not_hide_later_parts(clock) -> None:
 
 
 def test_a_custom_clock_has_no_tolerance(clock) -> None:
-    """When a clock is given, it should subtract even less than a tenth of a second."""
+    """When `PassResults` has a custom clock, it should subtract the elapsed time from a requeue delay even if less than
+    0.1 s has elapsed.
+    """
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(1))
     clock.advance(0.0625)

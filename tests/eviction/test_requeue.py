@@ -68,7 +68,7 @@ def test_from_result_follows_controller_runtime(requeue_after: float, requeue: b
 
 
 def test_requeues_have_no_order_and_no_negative_delay() -> None:
-    """When requeues are ordered or a delay is negative, it should raise."""
+    """When two `Requeue` objects are compared with `<`, or `Requeue(-1.0)` is constructed, it should raise."""
     with pytest.raises(TypeError):
         Requeue.NOW < Requeue.DONE  # type: ignore[operator]  # noqa: B015 - the mistake under test
     with pytest.raises(ValueError, match="at least 0"):
@@ -89,7 +89,9 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
 
 
 def test_requeue_and_source_do_not_depend_on_order() -> None:
-    """When six results are reported in any order, it should return the same requeue and source."""
+    """When six named requeues are added to `PassResults` in any order, it should always return the same earliest
+    requeue, and the same name as its `source`.
+    """
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
     for order in itertools.permutations(requeues):
@@ -102,7 +104,7 @@ def test_requeue_and_source_do_not_depend_on_order() -> None:
 
 @pytest.mark.parametrize("items", [(), (None,), (None, Requeue.DONE)])
 def test_nothing_wanted_is_done(items: tuple[Requeue | None, ...]) -> None:
-    """When no part wants another pass, it should be done."""
+    """When given no requeues, or only None and `Requeue.DONE`, `soonest` and `PassResults` should return DONE."""
     assert soonest(*items) == Requeue.DONE
     results = PassResults()
     for item in items:

@@ -44,7 +44,9 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 
 
 def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a key is released just after its wait, its next rejection should count from the first."""
+    """When `release` is called just after a node's retry delay has ended and the next eviction is rejected too,
+    `blocked_for` should still count from the first rejection.
+    """
     block(throttle, "n1")
     clock.advance(30.001)
     throttle.release("n1", min_gap=0)
@@ -53,7 +55,9 @@ def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: 
 
 
 def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt was rejected, it should deny the key until the interval has passed, and say when that is."""
+    """When a node's eviction was rejected, the throttle should deny further attempts for that node for one interval,
+    and report the remaining time in `retry_in`.
+    """
     block(throttle, "n1")
     clock.advance(29.9)
     answer = denied(throttle, "n1")
@@ -64,7 +68,7 @@ def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, cl
 
 
 def test_elapsed_equal_to_the_interval_is_allowed(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When exactly one interval has passed, it should allow: a timer of 30 s must not miss by one tick."""
+    """When exactly one interval has passed since a rejection, the throttle should allow the next attempt."""
     block(throttle, "n1")
     clock.advance(30)
     assert throttle.peek("n1") is None
@@ -83,7 +87,7 @@ def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> 
 
 
 def test_success_clears_the_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt succeeds after rejections, it should clear the key and forget the last rejection."""
+    """When a node's eviction succeeds after a rejection, the throttle should forget the node and that rejection."""
     block(throttle, "n1")
     clock.advance(30)
     with take(throttle, "n1") as permit:
@@ -104,7 +108,9 @@ def test_other_keys_are_not_slowed(throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("first", ["refused", "succeeded"])
 def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle, first: str) -> None:
-    """When a permit reports a rejection and a success in either order, it should delay the key."""
+    """When one attempt calls both `Permit.refused` and `Permit.succeeded`, in either order, the throttle should treat
+    the attempt as rejected.
+    """
     with take(throttle, "n1") as permit:
         answers: list[Callable[[], None]] = [lambda: permit.refused(BLOCKED), permit.succeeded]
         for answer in answers if first == "refused" else reversed(answers):
@@ -114,7 +120,9 @@ def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle,
 
 @pytest.mark.parametrize("error", [None, RuntimeError, asyncio.CancelledError, KeyboardInterrupt])
 def test_unreported_outcome_delays_the_key(throttle: EvictionThrottle, error: type[BaseException] | None) -> None:
-    """When a permit's block ends without a report, it should delay the key for one interval."""
+    """When a `with throttle.acquire(node)` block ends without calling `succeeded` or `refused`, the throttle should
+    delay that node for one interval.
+    """
 
     def leave() -> None:
         with take(throttle, "n1"):
@@ -130,7 +138,9 @@ def test_unreported_outcome_delays_the_key(throttle: EvictionThrottle, error: ty
 
 
 def test_exception_after_success_delays_the_key(throttle: EvictionThrottle) -> None:
-    """When the block raises after `succeeded`, it should delay the key."""
+    """When a `with throttle.acquire(node)` block raises after calling `succeeded`, the throttle should still delay that
+    node.
+    """
 
     def attempt() -> None:
         with take(throttle, "n1") as permit:
@@ -143,7 +153,9 @@ def test_exception_after_success_delays_the_key(throttle: EvictionThrottle) -> N
 
 
 def test_last_rejection_stays_visible_between_attempts(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a condition is built between attempts or while one is in flight, it should still know the last rejection."""
+    """When a node is waiting to retry or its retry is in flight, the throttle should still report the last rejection,
+    so that a status condition built from it stays stable.
+    """
     block(throttle, "n1")
     seen = []
     for _ in range(20):
@@ -163,7 +175,7 @@ def test_last_rejection_stays_visible_between_attempts(throttle: EvictionThrottl
 def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
     throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When attempts are rejected in a row, it should tell the time since the first of them."""
+    """When several attempts for a node are rejected in a row, `blocked_for` should be the time since the first one."""
     for _ in range(3):
         block(throttle, "n1")
         clock.advance(30)
@@ -172,7 +184,7 @@ def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
 
 
 def test_denied_is_false_and_not_none(throttle: EvictionThrottle) -> None:
-    """When a key is blocked, `peek` should return a falsy `Denied` and not None."""
+    """When a node is throttled, `peek` should return a falsy `Denied` and not None."""
     block(throttle, "n1")
     found = throttle.peek("n1")
     assert found is not None
@@ -197,7 +209,9 @@ def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -
 
 @pytest.mark.parametrize("interval", [30, 0])
 def test_a_permit_says_when_to_come_back(clock: Clock, interval: float) -> None:
-    """When an attempt ends, it should return DONE after a success, and otherwise the remaining delay."""
+    """When an eviction attempt ends, `Permit.requeue` should be DONE after a success, and otherwise the time until the
+    node may be retried.
+    """
     throttle = EvictionThrottle(interval, clock=clock)
     expected = Requeue.after(30 if interval else 1)
     with take(throttle, "n1") as permit:
@@ -225,7 +239,7 @@ LOSSES = {
 
 @pytest.mark.parametrize("lose_entry", LOSSES.values(), ids=LOSSES)
 def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
-    """When the throttle drops a key after its attempt has succeeded, the permit should still not ask for a requeue."""
+    """When the throttle forgets a node after a successful attempt, that attempt's `Permit.requeue` should stay DONE."""
     with take(throttle, "n1") as permit:
         permit.succeeded()
     lose_entry(throttle, clock)
@@ -234,7 +248,9 @@ def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
 
 @pytest.mark.parametrize("fails_by", ["a rejection", "an exception"])
 def test_a_failure_outlives_the_key(throttle, fails_by) -> None:
-    """When an attempt fails after its success was reported and its key was dropped, it should still be requeued."""
+    """When an attempt reports success, the throttle forgets the node, and the same attempt then fails, `Permit.requeue`
+    should request an immediate requeue.
+    """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.succeeded()
         throttle.forget("n1")
@@ -267,7 +283,9 @@ async def test_fifty_tasks_get_one_permit(throttle: EvictionThrottle) -> None:
 
 
 def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a permit never reports an outcome, it should reserve its key for 120 s and no longer."""
+    """When a caller of `acquire` never reports an outcome, the throttle should deny other attempts for that node for
+    120 s and no longer.
+    """
     take(throttle, "n1")
     clock.advance(119)
     assert denied(throttle, "n1").reason == "in flight"
@@ -276,7 +294,9 @@ def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None
 
 
 def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
-    """When a permit expires without a report, it should count the interval from when the permit was issued."""
+    """When a caller of `acquire` reports no outcome within 120 s, the throttle should delay the node for one interval,
+    counted from the `acquire` call.
+    """
     throttle = EvictionThrottle(300, clock=clock)
     take(throttle, "n1")
     clock.advance(200)
@@ -286,7 +306,9 @@ def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
 
 @pytest.mark.parametrize("second", ["succeeded", "refused", "in flight"])
 def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock, second: str) -> None:
-    """When an old permit reports after a newer permit was issued, it should ignore the report."""
+    """When an attempt reports its outcome after it has expired and a newer attempt for the node has begun, the throttle
+    should ignore that outcome.
+    """
     late = take(throttle, "n1")
     clock.advance(120)
     permit = take(throttle, "n1")
@@ -307,7 +329,9 @@ def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock
 
 
 def test_late_report_does_not_restore_a_forgotten_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an expired permit reports on a forgotten key, it should ignore the report."""
+    """When an expired attempt reports a rejection after `forget` has removed its node, the throttle should not add the
+    node again.
+    """
     late = take(throttle, "n1")
     clock.advance(120)
     throttle.forget("n1")
@@ -317,8 +341,8 @@ def test_late_report_does_not_restore_a_forgotten_key(throttle: EvictionThrottle
 
 
 def test_late_rejection_counts_only_for_the_newest_permit(throttle: EvictionThrottle) -> None:
-    """When a permit reports a rejection after its success, it should count only if no other permit was given out
-    meanwhile.
+    """When an attempt reports a success and later a rejection, the throttle should count the rejection only if no newer
+    attempt for that node has begun.
     """
     first = take(throttle, "n1")
     first.succeeded()
@@ -348,7 +372,9 @@ PRUNE_STEPS = ("mark", "list", "acquire", "refuse", "prune")
 @pytest.mark.parametrize("order", [o for o in itertools.permutations(PRUNE_STEPS) if o.index("mark") < o.index("list") < o.index("prune") and o.index("acquire") < o.index("refuse")], ids="-".join)  # fmt: skip
 @pytest.mark.parametrize("known", [True, False], ids=["known before", "new"])
 def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[str, ...], known: bool) -> None:
-    """When a node appears while the list is being made, it should never lose its entry; one that left never returns."""
+    """When a node's eviction is rejected while the caller is listing nodes for `prune`, the throttle should keep that
+    node's delay in every interleaving, and still drop a node that left the cluster.
+    """
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "left")
     if known:
@@ -377,7 +403,9 @@ def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[s
 
 
 def test_prune_and_forget_spare_what_is_in_flight(throttle: EvictionThrottle) -> None:
-    """When an attempt is under way, it should keep its reservation whatever the list says."""
+    """When a node's eviction attempt is in flight, neither `prune` nor `forget` should remove that node from the
+    throttle.
+    """
     permit = take(throttle, "n1")
     throttle.prune([], mark=throttle.mark())
     throttle.forget("n1")
@@ -415,7 +443,7 @@ def test_a_million_keys_without_prune_stay_bounded(clock: Clock) -> None:
 
 
 def test_cleared_keys_drop_out_too(clock: Clock) -> None:
-    """When every attempt succeeds, it should not keep the keys."""
+    """When attempts for 10,000 different nodes all succeed, the throttle should keep fewer than 100 entries."""
     throttle = EvictionThrottle(30, clock=clock)
     for number in range(10_000):
         with take(throttle, number) as permit:
@@ -469,7 +497,7 @@ class Counting:
 
 
 def test_acquire_costs_the_same_for_ten_keys_and_for_a_hundred_thousand() -> None:
-    """When the table is large, it should look at no more keys than when it is small."""
+    """When the throttle tracks 100,000 nodes, `acquire` should do about as much work as with ten nodes."""
     work = {}
     for size in (10, 100_000):
         throttle = EvictionThrottle(30, clock=Clock())
@@ -486,7 +514,9 @@ def test_acquire_costs_the_same_for_ten_keys_and_for_a_hundred_thousand() -> Non
 @pytest.mark.parametrize("pass_seconds", [15, 600])
 @pytest.mark.parametrize("options", [{}, {"max_interval": 5}, {"factor": 2, "max_interval": 5}])
 def test_blocked_for_keeps_counting_between_slow_passes(clock, options, pass_seconds) -> None:
-    """When passes are several intervals apart, it should still count each block from its first rejection."""
+    """When a node's rejected attempts are several throttle intervals apart, `blocked_for` should still count from the
+    first rejection.
+    """
     throttle = EvictionThrottle(5, clock=clock, **options)
     for _ in range(20):
         clock.advance(pass_seconds)
@@ -496,7 +526,7 @@ def test_blocked_for_keeps_counting_between_slow_passes(clock, options, pass_sec
 
 
 def test_rejected_keys_are_dropped_once_they_are_abandoned(throttle, clock) -> None:
-    """When each key is rejected once and never requested again, it should keep only the recent keys."""
+    """When many nodes are each rejected once and never retried, the throttle should keep only the recent nodes."""
     for number in range(1000):
         block(throttle, number)
         clock.advance(60)
@@ -566,7 +596,9 @@ def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
 def test_each_rejection_kind_has_its_delay(
     throttle: EvictionThrottle, refused: Refusal, wait: float, reason: str
 ) -> None:
-    """When an attempt is rejected, it should use the delay for that kind of rejection, and at least Retry-After."""
+    """When an eviction is rejected, the throttle should choose the node's delay from the cause and Retry-After. For
+    example, a blocking PDB means 30 s, or 120 s with `Retry-After: 120`.
+    """
     block(throttle, "n1", refused)
     answer = denied(throttle, "n1")
     assert (answer.retry_in, answer.reason) == (wait, reason)
@@ -575,14 +607,16 @@ def test_each_rejection_kind_has_its_delay(
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
 def test_deleted_pod_does_not_delay_the_key(throttle: EvictionThrottle, kind: RefusalKind) -> None:
-    """When the pod turned out to be gone or replaced, it should be a success."""
+    """When an eviction fails because the pod was already deleted or replaced, the throttle should not delay the node."""
     block(throttle, "n1", refusal(kind))
     assert throttle.acquire("n1")
 
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
 def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
-    """When a block reports a missing pod, no other caller should get the key, and a later rejection should count."""
+    """When a `with throttle.acquire(node)` block reports an already deleted pod, the attempt should stay in flight, and
+    a later rejection in that block should still delay the node.
+    """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(kind))
         assert denied(throttle, "n1").reason == "in flight"
@@ -591,7 +625,9 @@ def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
 
 
 def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
-    """When each attempt reports a missing pod before its rejection, the delay should grow as it does without that."""
+    """When each attempt reports an already deleted pod and then a PDB's rejection, the node's backoff should still grow
+    (10, 20, 40 s).
+    """
     throttle = EvictionThrottle(10, factor=2, clock=clock)
     for delay in (10, 20, 40):
         with take(throttle, "n1") as permit:
@@ -602,7 +638,9 @@ def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
 
 
 def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
-    """When an attempt reports only missing pods, it should succeed when its block ends, or at once without a block."""
+    """When an attempt reports only already deleted pods, the throttle should count it as a success at the end of its
+    `with` block, or immediately if `with` is not used.
+    """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
         assert permit.requeue == Requeue.DONE
@@ -613,7 +651,9 @@ def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
 
 
 def test_exception_after_a_deleted_pod_delays_the_key(throttle) -> None:
-    """When a block raises after it has reported a missing pod, the key should wait for an interval."""
+    """When a `with throttle.acquire(node)` block raises after reporting an already deleted pod, the throttle should
+    delay the node for one interval.
+    """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
         raise ZeroDivisionError
@@ -719,8 +759,8 @@ def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, cl
 
 
 def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an overload pauses a blocked key, it should still report that key's rejection, so that conditions do not
-    flap.
+    """When an API server overload pauses a node that a PDB already blocks, the throttle should still report the PDB's
+    rejection, so that status conditions do not flap.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -730,7 +770,9 @@ def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThro
 
 
 def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle, clock) -> None:
-    """When an overload outlasts a key's own delay, it should still report that key's rejection and blocked time."""
+    """When the pause for an API server overload outlasts a node's own retry delay, the throttle should still report
+    that node's last rejection and how long it has been blocked.
+    """
     block(throttle, "n1")
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 60))
     clock.advance(40)
@@ -759,7 +801,7 @@ def test_only_a_normal_response_resets_the_overload_backoff(throttle, clock, kin
 
 @pytest.mark.parametrize("kind", [RefusalKind.BUDGET, RefusalKind.OVERLOADED])
 def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
-    """When a second rejection asks for exactly the delay that the key already has, it should keep the first reason."""
+    """When two rejections in one attempt require the same delay, `Denied.reason` should come from the first."""
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.TRANSIENT, 30))
         permit.refused(refusal(kind, 30))
@@ -770,7 +812,9 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 
 
 def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a key is released, it should shorten the delay to the minimum gap after the rejection."""
+    """When `release` is called for a throttled node, the next attempt should be allowed `min_gap` (by default 1 s)
+    after the rejection.
+    """
     block(throttle, "n1")
     throttle.release("n1")
     assert denied(throttle, "n1").retry_in == 1
@@ -779,7 +823,9 @@ def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottl
 
 
 def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the gap is longer than what is left, it should leave the wait as it is."""
+    """When `release` is called with a `min_gap` that would end after the node's retry delay, it should leave that delay
+    unchanged.
+    """
     block(throttle, "n1")
     clock.advance(29)
     throttle.release("n1", min_gap=60)
@@ -796,7 +842,7 @@ def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock:
 
 
 def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle: EvictionThrottle) -> None:
-    """When a key is in flight or unknown, `release` should be a no-op."""
+    """When a node has an attempt in flight or is unknown to the throttle, `release` should be a no-op."""
     throttle.release("unknown")
     take(throttle, "n1")
     throttle.release("n1", min_gap=0)
@@ -815,7 +861,9 @@ def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle
     ],
 )
 def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, expected) -> None:
-    """When a key is released, it should still wait for the longest Retry-After, in whatever order that was reported."""
+    """When an attempt got several rejections, in any order, `release` should not shorten the node's delay below their
+    longest Retry-After.
+    """
     for key, ordered in enumerate(itertools.permutations(rejections)):
         with take(throttle, key) as permit:
             for rejection in ordered:
@@ -828,7 +876,7 @@ def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, 
 
 
 def test_interval_zero_is_off(clock: Clock) -> None:
-    """When it is turned off explicitly, it should allow everything and store nothing."""
+    """When the interval is 0, the throttle should allow every attempt and store nothing."""
     throttle = EvictionThrottle(0, clock=clock)
     for _ in range(3):
         block(throttle, "n1")
@@ -866,7 +914,9 @@ def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
 
 
 def test_the_snapshot_is_sorted(throttle: EvictionThrottle) -> None:
-    """When keys of any kind are blocked, it should list them in an order that does not depend on hashes."""
+    """When throttled nodes are identified by a mix of strings, tuples and numbers, `snapshot` should sort them by their
+    string form.
+    """
     for key in ["n3", ("n1", "uid"), "n2", 7]:
         block(throttle, key)
     assert [str(entry.key) for entry in throttle.snapshot()] == sorted(["n3", "('n1', 'uid')", "n2", "7"])

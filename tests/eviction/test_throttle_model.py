@@ -201,8 +201,8 @@ class Hammer:
 
 @pytest.mark.long
 def test_eight_threads_keep_every_invariant() -> None:
-    """When eight threads acquire, answer, prune, forget and release at once, no key should ever have two holders, and
-    no rejected key should be tried again before its interval has passed. EVICTION_HAMMER_SECONDS makes it longer.
+    """When eight threads use one throttle concurrently, no node should have two attempts in flight, and no rejected
+    node should be retried before its delay has passed. Set EVICTION_HAMMER_SECONDS for a longer run.
     """
     hammer = Hammer()
     threads = [threading.Thread(target=hammer.work, args=(seed,), name=f"t{seed}") for seed in range(8)]
@@ -240,7 +240,7 @@ def test_stress_test_detects_a_broken_throttle() -> None:
 
 @pytest.mark.parametrize("kind", list(RefusalKind))
 def test_every_blocking_kind_delays_the_key(kind: RefusalKind) -> None:
-    """When any kind except GONE or REPLACED is reported, it should delay the key."""
+    """When an attempt reports any `RefusalKind` except GONE or REPLACED, the throttle should delay the node."""
     clock = Clock()
     throttle = EvictionThrottle(30, clock=clock)
     with throttle.acquire("n1") as permit:  # type: ignore[union-attr]  # a fresh throttle allows

@@ -228,7 +228,9 @@ def test_informer_converges_after_any_fault_schedule(mode: Mode, steps: list[Ste
 @pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_informer_converges_after_every_fault_in_turn(initial_list: Literal["list", "stream"]) -> None:
-    """When each fault recurs beyond the rate limiter's burst, the cache and every handler should still converge."""
+    """When the fake server injects each type of fault into several WATCH and LIST requests in a row, the informer's
+    cache and every handler should still end up matching the server.
+    """
     steps = []
     for number, fault in enumerate(sorted(set(FAULTS) - {"deaf"})):
         name = "abcdefgh"[number % 8]
@@ -258,7 +260,9 @@ SCHEDULE = [
 
 @pytest.mark.long
 async def test_printed_script_replays_the_same_schedule() -> None:
-    """When a schedule is printed as a function, running it should send requests at the same times."""
+    """When `script` prints a sequence of injected faults as a Python test, running that test should send requests at
+    the same times as the original sequence.
+    """
     times: list[list[float]] = []
 
     class Watched(Play):
@@ -279,7 +283,9 @@ async def test_printed_script_replays_the_same_schedule() -> None:
 
 
 def test_schedules_can_draw_every_step() -> None:
-    """When `Play` has a step method, a strategy for the random schedules should generate it."""
+    """When the fault test driver `Play` defines an action, such as `put` or `wait`, one of the Hypothesis strategies
+    should generate that action.
+    """
     methods = {name for name in vars(Play) if callable(getattr(Play, name)) and not name.startswith("_")} - {
         "settle",
         "forget",

@@ -59,7 +59,9 @@ async def test_f01_invalid_duration_quarantines_only_its_object(world: World) ->
 
 
 async def test_f01_fix_command_repairs_the_object(world: World) -> None:
-    """When the fix command is applied with a valid value, the object should leave the quarantine."""
+    """When the `kubectl patch` that `fix_commands` suggests for an invalid duration is applied with "1h", the informer
+    should deliver the repaired object to its handlers.
+    """
     world.server.create(
         WIDGETS, widget_json("b", "", spec={"drainTimeout": "1", "tier": "kept"}) | {"metadata": {"name": "b"}}
     )

@@ -46,7 +46,9 @@ async def test_f03_only_objects_with_invalid_quantities_are_quarantined(world: W
 
 
 async def test_f03_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> None:
-    """When one map entry is invalid, the fix command should patch only that entry."""
+    """When one entry of `spec.limits` is an invalid quantity, the `kubectl patch` that `fix_commands` suggests should
+    change only that entry.
+    """
     world.server.create(WIDGETS, {"metadata": {"name": "q3", "namespace": "team-a"}, "spec": SPECS["q3"]})
     async with world.follow() as follower:
         (command,) = follower.entry("q3").fix_commands()

@@ -94,7 +94,9 @@ async def test_f04_fix_command_is_valid_json_for_any_number(world: World, index:
 
 
 async def test_f04_nan_gets_no_command_and_the_log_says_why(world: World) -> None:
-    """When an object contains NaN, which is not JSON, it should get no fix command, and the log should say so."""
+    """When an object contains NaN, which is not valid JSON, `fix_commands` should suggest no `kubectl patch`, and the
+    error log should say "no fix command".
+    """
     world.on_list(body())
     async with world.follow() as follower:
         entry = follower.entry("w10")

@@ -18,7 +18,9 @@ NAMELESS = (
 
 
 async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: World) -> None:
-    """When events have split characters, Unicode line breaks or invalid UTF-8, only the last should be quarantined."""
+    """When watch events contain characters split across chunks, Unicode line separators or invalid UTF-8, the informer
+    should quarantine only the object with invalid UTF-8, and decode the others unchanged.
+    """
     first = watch_line("ADDED", widget_json("u", "11", "u1", {"tier": WORDS}))
     second = watch_line("ADDED", widget_json("v", "12", "u1b", {"tier": BREAKS}))
     assert "\u2028".encode() in second

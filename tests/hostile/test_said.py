@@ -159,8 +159,8 @@ def meant(command: str) -> list[str]:
 @given(st.lists(OBJECTS, min_size=1, max_size=4))
 @said
 def test_log_lines_are_printable_and_fix_commands_are_shell_safe(shell: Shell, objects: list[object]):
-    """When objects have hostile names, keys and values, every log line should be one printable line, and its commands run in
-    a shell as kubectl with exactly the arguments that are meant, and nothing else.
+    """When objects have malicious names, map keys and values, each log record should be one printable line, and pasting
+    a suggested fix into a shell should run only `kubectl patch` with the intended arguments.
     """
     items = [json.dumps(one).encode() for one in objects]
     with keeping("informer") as records:
@@ -186,7 +186,9 @@ def test_log_lines_are_printable_and_fix_commands_are_shell_safe(shell: Shell, o
 
 
 def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
-    """When a validly named object has a hostile key, value, label or finalizer, it should get a shell-safe command."""
+    """When an invalid object has a valid name but a malicious map key, value, label or finalizer, `fix_commands` should
+    still suggest a kubectl command that is safe to paste into a shell.
+    """
     for n, text in enumerate(NASTY):
         meta = {"name": f"w{n}", "namespace": "default", "uid": f"u{n}", "resourceVersion": "7", "finalizers": [text]}
         spec = {"timeout": text, "map": {text: "no quantity"}}
@@ -229,7 +231,9 @@ def test_shell_fixture_detects_command_injection(shell: Shell):
 
 
 def test_hostile_resource_version_stays_one_query_parameter():
-    """When a version is hostile, it should stay one parameter of the request."""
+    """When a resourceVersion contains `&watch=false` and a line break, the watch should pass it to the client as a
+    single query parameter.
+    """
     options = WatchOptions(resource_version="1&watch=false\r\nX: y")
     seen: list[object] = []
 

@@ -34,7 +34,9 @@ def unblock(server: Simulation) -> None:
 
 
 async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> None:
-    """When an earlier node joins a queue, the node that it displaces should be woken, and only once."""
+    """When a node whose drain began earlier starts waiting for the same PDB as a later node, the `Drainer` should call
+    `wake` exactly once for the later node, which is no longer first in line.
+    """
     server.nodes(2)
     block(server)
     server.pod("n0", "db", stops_after=None)
@@ -55,7 +57,9 @@ async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> Non
 async def test_reason_behind_an_unreadable_node_follows_the_pdb(
     server: Simulation, api: Any, allowed: int, reason: str
 ) -> None:
-    """When the first node cannot be read, the next should say that it waits for its turn only if the PDB allows one."""
+    """When two nodes share a PDB and the GET of the first node fails, the second should report that it waits for its
+    turn if the PDB allows a disruption, and otherwise that it waits for a ready pod.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
         server.pod(node)
@@ -66,7 +70,9 @@ async def test_reason_behind_an_unreadable_node_follows_the_pdb(
 
 
 async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulation, api: Any) -> None:
-    """When the first node is read late and its pods are already terminating, the next node should resume immediately."""
+    """When a slow read of the first node shows that its pods are already terminating, `drain` should evict the second
+    node's pod as soon as that read ends.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     server.delete(PODS, server.pod("n0", "db", stops_after=9))
@@ -77,7 +83,9 @@ async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulat
 
 
 async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
-    """When a PDB allows a disruption while the first node is being read again, that node should still get it."""
+    """When a PDB starts to allow one disruption during a slow GET of the first waiting node, the disruption should
+    still go to that node and not to the second.
+    """
     block(server)
     first, _ = map(server.pod, server.nodes(2))
     woken: list[str] = []
@@ -96,7 +104,9 @@ async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
 
 
 async def test_ignored_wake_does_not_delay_the_next_node(server: Simulation, api: Any) -> None:
-    """When an operator ignores a wake that came during a step, the next node should not wait for that node later."""
+    """When `wake` is called for a node during its `Drainer.step` and the operator never steps that node again, the next
+    node should use their shared PDB's next disruption without delay.
+    """
     block(server)
     first, second = map(server.pod, server.nodes(2))
     server.pod("n0", "db")
@@ -123,7 +133,9 @@ async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api:
 
 @pytest.mark.parametrize("change", ["is used up", "is edited"])
 async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulation, api: Any, change: str) -> None:
-    """When a PDB rejects what its cached status allows, the report should say whether it lacks a ready pod."""
+    """When the server rejects an eviction that the cached PDB allows, `Drainer.step` should report a wait for a ready
+    pod if the disruptions were used up, but not if the PDB's `observedGeneration` is behind.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     server.pod(*server.nodes(1))
     server.faults.add(match("watch", BUDGETS), faults.DropEvents(), times=None)
@@ -136,7 +148,9 @@ async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulat
 
 
 async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, api: Any) -> None:
-    """When another client uses up a disruption first, the rejection should not postpone the PDB's next probe."""
+    """When an eviction is rejected because another client used the PDB's disruption first, `drain` should not postpone
+    the trial eviction that it sends every 30 s while a PDB blocks.
+    """
     block(server)
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(1))
@@ -147,7 +161,9 @@ async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, a
 
 
 async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
-    """When a PDB allows one eviction and then blocks again, the next probe should be a full interval after that."""
+    """When a PDB allows one eviction and then blocks again, `drain` should wait a full 30 s from then before it sends a
+    trial eviction.
+    """
     block(server)
     for node in server.nodes(1) * 2:
         server.pod(node)
@@ -157,7 +173,9 @@ async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulatio
 
 
 async def test_pdb_that_never_blocked_records_no_latency(server: Simulation, api: Any) -> None:
-    """When the status of a PDB changes that has allowed disruptions all along, no resume latency should be recorded."""
+    """When a PDB allows disruptions throughout a drain, its status updates should add no sample to
+    `eviction_resume_latency_seconds`.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
     server.budget("web", 5)
@@ -188,7 +206,9 @@ async def test_report_keeps_the_first_error_message(server: Simulation, api: Any
 
 
 async def test_each_failing_pdb_counts_as_one_blocked_key(server: Simulation, api: Any) -> None:
-    """When a node's evictions fail under two PDBs, each PDB should count as one blocked key."""
+    """When the evictions of a node's three pods fail and those pods belong to two PDBs, the `eviction_blocked_keys`
+    gauge should be 2.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
     server.nodes(1)
@@ -231,7 +251,9 @@ async def test_pod_deleted_before_the_response_counts_as_evicted(server: Simulat
 async def test_rejected_pod_is_retried_early_only_when_it_finishes(
     server: Simulation, api: Any, phase: str, times: list[int]
 ) -> None:
-    """When a rejected pod changes twice, it should be retried early only at the moment at which it finishes."""
+    """When a pod is updated after a webhook denied its eviction, `drain` should retry early only for the update that
+    changes the pod's phase to Succeeded.
+    """
     pod = server.pod(*server.nodes(1))
     server.evictions.deny("later")
     server.later(2, lambda: server.edit(pod, phase, annotations={"change": "1"}))
@@ -281,7 +303,9 @@ async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, a
 
 
 async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, api: Any) -> None:
-    """When the retry of the PDB watch became due during a slow step, the next step should come a second later."""
+    """When the PDB watch fails to start and its retry becomes due during a slow `Drainer.step`, that step should
+    request a requeue after one second.
+    """
     server.pod(*server.nodes(1), stops_after=None)
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
     server.faults.add(EVICTION, faults.Delay(3))
@@ -290,7 +314,9 @@ async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, a
 
 
 async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: Any) -> None:
-    """When a poll fails while all pods wait for their PDB, the step should ask for a retry after a second."""
+    """When RBAC forbids watching pods and polling the node fails while a PDB blocks all its pods, `Drainer.step` should
+    request a requeue after one second.
+    """
     block(server)
     server.pod(*server.nodes(1))
     server.forbid(PODS, "watch")
@@ -302,7 +328,9 @@ async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: An
 
 
 async def test_blocked_pod_does_not_stop_polling(server: Simulation, api: Any) -> None:
-    """When pods may not be watched, a terminating pod should be polled for although another pod waits for its PDB."""
+    """When RBAC forbids watching pods, `Drainer.step` should requeue after one second to poll a terminating pod, even
+    though a PDB blocks another pod.
+    """
     block(server)
     server.pod(*server.nodes(1))
     server.pod("n0", "db")
@@ -329,7 +357,9 @@ async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, 
 
 
 async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation, api: Any) -> None:
-    """When the kubelet stops reporting while a pod terminates, that pod should be unconfirmed, and not also skipped."""
+    """When a node becomes unreachable while a pod terminates, the drain's result should list that pod in `unconfirmed`
+    and not also in `skipped`.
+    """
     server.pod(*server.nodes(1), stops_after=None)
     server.later(2, server.report, "n0", "Unknown")
     node = (await drain(api, "n0")).nodes["n0"]
@@ -355,7 +385,9 @@ async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation,
 
 
 async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, api: Any) -> None:
-    """When a tolerating pod changes between an uncordon and the next step, its event should wake the node as usual."""
+    """When a node is uncordoned during its drain and a pod that tolerates the cordon is then updated, the `Drainer`
+    should still call `wake` for the node.
+    """
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
     woken: list[str] = []
@@ -374,8 +406,8 @@ async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, ap
 
 
 async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When a node's drain begins after an eviction elsewhere, its own replica should not be mistaken for the
-    replacement.
+    """When two nodes are drained in sequence and each has a replica that tolerates the cordon, `drain` should evict the
+    second replica instead of leaving it as the replacement of the first.
     """
     nodes = server.nodes(2)
     for node in nodes:
@@ -385,7 +417,9 @@ async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, 
 
 
 async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When an undecodable replica is repaired after an eviction, it should not be mistaken for the replacement."""
+    """When a pod that tolerates the cordon cannot be decoded until after another replica's eviction, `drain` should
+    evict it instead of leaving it as that replica's replacement.
+    """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
     intact = server.get(PODS, name)
@@ -396,7 +430,7 @@ async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: An
 
 
 async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) -> None:
-    """When a list shows a new tolerating pod that replaces no evicted pod, it should be evicted."""
+    """When polling finds a new pod that tolerates the cordon and replaces no evicted pod, `drain` should evict it."""
     server.pod(*server.nodes(1), stops_after=5)
     server.forbid(PODS, "watch")
     server.later(1.5, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
@@ -422,7 +456,9 @@ async def test_replacements_of_many_workloads_are_recognized(server: Simulation,
 async def test_last_replica_waits_for_an_externally_deleted_one(
     server: Simulation, api: Any, phase: str, seconds: int
 ) -> None:
-    """When the other replica was already terminating, the last one should wait for it, unless it had finished."""
+    """When one of a workload's two replicas is already terminating, `drain` should delay the eviction of the other,
+    unless the terminating pod's phase is Succeeded.
+    """
     nodes = server.nodes(2)
     other, last = (server.pod(node, stops_after=9) for node in nodes)
     server.edit(other, phase)
@@ -432,7 +468,9 @@ async def test_last_replica_waits_for_an_externally_deleted_one(
 
 
 async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation, api: Any) -> None:
-    """When an operator gives up a node whose replica is still terminating, the last ready pod should still wait."""
+    """When `Drainer.forget` is called for a node whose pod is still terminating, `keep_one_ready` should still delay
+    the eviction of that workload's last ready pod on another node.
+    """
     for node in server.nodes(2):
         server.pod(node, stops_after=9)
     async with drainer_of(api, keep_one_ready=True) as drainer:
@@ -442,7 +480,9 @@ async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation
 
 
 async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: Any) -> None:
-    """When the other replica's eviction is in flight for longer than a grace period, the last one should wait on."""
+    """When the eviction request for one of two replicas takes longer than a grace period, `drain` should keep delaying
+    the eviction of the other replica.
+    """
     nodes = server.nodes(2)
     first, last = map(server.pod, nodes)
     server.faults.add(match("create", name=first), faults.Delay(35))
@@ -452,7 +492,9 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
 
 @pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
 async def test_an_evicted_replica_is_forgotten(server: Simulation, api: Any, pause: int, lists: int) -> None:
-    """When a replica left more than ten minutes ago, an operator should no longer look for its replacement."""
+    """When a replica was evicted more than ten minutes ago, a `Drainer` with `keep_one_ready` should evict the next
+    replica without listing pods to look for a replacement.
+    """
     for node in server.nodes(3)[:2]:
         server.pod(node)
     async with drainer_of(api, keep_one_ready=True) as drainer:
@@ -469,7 +511,7 @@ async def test_an_evicted_replica_is_forgotten(server: Simulation, api: Any, pau
 
 
 async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) -> None:
-    """When a read finds a pod that is still terminating, it should not list the VolumeAttachments yet."""
+    """When a pod is still terminating, `drain` should not list VolumeAttachments until that pod is gone."""
     server.pod(*server.nodes(1), stops_after=40)
     await drain(api, "n0")
     assert times_of(server, match("list", ATTACHMENTS)) == [40]
@@ -477,7 +519,9 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
 
 @pytest.mark.parametrize("uncordoned", [False, True])
 async def test_failed_read_keeps_a_cordoned_node_detaching(server: Simulation, api: Any, uncordoned: bool) -> None:
-    """When a read of an empty node fails, the node should still count as empty, unless it has been uncordoned."""
+    """When the GET of a node fails while its drain waits only for volumes, `Drainer.step` should still report
+    `detaching`, unless the node has been uncordoned.
+    """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
         for pause in (1, 2):
@@ -500,7 +544,9 @@ async def test_unchecked_volumes_are_named_from_the_node_status(server: Simulati
 
 
 async def test_forbidden_claims_do_not_delay_the_drain(server: Simulation, api: Any) -> None:
-    """When two pods stay and their claims may not be read, the drain should wait for neither of their volumes."""
+    """When a node has only two DaemonSet pods and RBAC forbids reading their PVCs, `drain` should not wait for their
+    volumes to detach.
+    """
     for node in server.nodes(1) * 2:
         server.pod(node, "agent", owner="DaemonSet", detaches_after=1)
     server.forbid(CLAIMS, "get")

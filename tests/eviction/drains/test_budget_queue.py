@@ -40,8 +40,8 @@ PODS = st.builds(
 def test_disruptions_are_granted_in_order_up_to_the_limit(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
-    """When nodes queue for a PDB, it should grant at most the allowed disruptions, in node order, and schedule a
-    recheck if all wait.
+    """When several nodes wait for one PDB, `decide` should hand out its allowed disruptions in node order without
+    exceeding them, and schedule a recheck if no pod can be evicted yet.
     """
     queue = BudgetQueue({}, probe_at, uncounted)
     for rank, pods in reversed(list(enumerate(nodes))):
@@ -75,7 +75,7 @@ def waiting_node(name: str, rank: int, state: State = State.WAITING, overdue_at:
 
 
 def test_restarted_drain_moves_to_the_back() -> None:
-    """When a node is forgotten during a step and its new drain joins the queue, it should move to the back."""
+    """When a node's drain is restarted while the node is queued for a PDB, `BudgetQueue` should move it to the back."""
     queue = BudgetQueue()
     for name, rank in [("n0", 0), ("n1", 1), ("n0", 2)]:
         queue.put(waiting_node(name, rank))
@@ -93,7 +93,9 @@ def test_restarted_drain_moves_to_the_back() -> None:
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
 def test_only_idle_decisions_are_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
-    """When a pod is chosen or in flight, or a node is skipped, the decision should not be kept for later steps."""
+    """When `decide` chooses a pod to evict, finds an eviction in flight or skips an overdue node, its result should not
+    be `is_idle`, which would let later steps reuse that result.
+    """
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))
     budget = Budget("default", "web", None, headroom, spares_unready=False, needs_all=False, healthy=1)

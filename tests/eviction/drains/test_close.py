@@ -70,7 +70,9 @@ async def test_the_other_drainer_keeps_working(server, factory):
 
 
 async def test_blocked_nodes_are_given_up(server, factory):
-    """When a Drainer with queued nodes is closed, it should wake none of them, and leave no key in the throttle."""
+    """When a `Drainer` is closed while a PDB blocks its nodes, it should remove those nodes from the throttle and never
+    call `wake` for them.
+    """
     server.budget("web", 0)
     woken, throttle = [], EvictionThrottle(clock=asyncio.get_running_loop().time)
     drainer = Drainer(factory, wake=woken.append, throttle=throttle)

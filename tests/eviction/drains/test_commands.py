@@ -170,7 +170,9 @@ async def test_pod_selector_limits_the_drain(server: Simulation, api: Any) -> No
 async def test_uncordoned_node_is_cordoned_again(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When another program uncordons the node, it should be cordoned again, and what has landed be evicted."""
+    """When another client uncordons the node, `drain` should cordon it again and evict the pod that was scheduled in
+    the meantime.
+    """
     server.nodes(1)
     server.pod("n0", stops_after=9)
     server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -319,7 +321,9 @@ async def test_invalid_arguments_raise_before_any_request(server: Simulation, ap
 async def test_nodes_sharing_a_pdb_finish_in_order(
     budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When nodes share a PDB, they should be finished one after the other, at its pace and without a rejection."""
+    """When nodes share a PDB, `drain` should empty them one after the other, as fast as the PDB allows and without a
+    rejected eviction.
+    """
     async with Simulation(budgets) as server, server.api_client() as api:
         nodes = server.nodes(6)
         server.budget("web", allowed)
@@ -340,7 +344,9 @@ WAYS_TO_UNBLOCK: dict[str, Callable[[Simulation], object]] = {
 @pytest.mark.long
 @pytest.mark.parametrize("opening", WAYS_TO_UNBLOCK)
 async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api: Any, opening: str) -> None:
-    """When a PDB blocks, it should send one request per pod, then one per interval, and finish once the PDB allows it."""
+    """When a PDB requires all of its pods, `drain` should try each pod once, then send one eviction every 30 s in
+    total, and finish as soon as the PDB stops blocking.
+    """
     nodes = server.nodes(3)
     server.budget("db", 0)
     server.budget("web", 1)
@@ -357,7 +363,9 @@ async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api:
 
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, trouble: str) -> None:
-    """When the first node of a PDB cannot use its turn, the next one should get it within seconds."""
+    """When two nodes share a PDB and an eviction on the first hangs or keeps failing, `drain` should still finish the
+    second node within seconds.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, *_ = [server.pod(node) for node in nodes * 2]
@@ -399,7 +407,9 @@ async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: An
 
 
 async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
-    """When a starting server rejects the first read of the PDBs, the drain should still go at their pace."""
+    """When the first LIST of PDBs gets a 403, as from an API server that is starting, `drain` should take at most a
+    second longer than the PDB requires.
+    """
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
         server.pod(node)
@@ -507,7 +517,9 @@ async def test_forbidden_pdbs_fall_back_to_the_throttle(
 async def test_old_tolerating_pod_seen_late_is_evicted(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
 ) -> None:
-    """When a pod from before the cordon tolerates it and is first seen during the drain, it should be evicted, not left."""
+    """When a pod that tolerates the cordon existed before the drain but is first seen during it, `drain` should evict
+    that pod instead of leaving it as an evicted pod's replacement.
+    """
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
     server.store(pod, lambda raw: raw.replace(*hidden))
@@ -521,7 +533,9 @@ async def test_old_tolerating_pod_seen_late_is_evicted(
 async def test_unreachable_node_leaves_pods_unconfirmed(
     server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a node is or becomes unreachable, its pods should be unconfirmed after their grace period, within their PDB."""
+    """When a node is or becomes unreachable, `drain` should evict its pods as their PDB allows, wait for their grace
+    period, and then list them in `unconfirmed`, because no kubelet confirms that they stopped.
+    """
     server.nodes(1)
     server.budget("web", 1)
     pods = [server.pod("n0", stops_after=None) for _ in range(2)]
@@ -585,7 +599,7 @@ async def test_small_drain_reads_only_its_own_pods(server: Simulation, api: Any)
 
 @pytest.mark.long
 async def test_large_drain_bounds_watches_and_connections(server: Simulation, api: Any) -> None:
-    """When many nodes are drained, it should take a few watches and two dozen connections."""
+    """When 100 nodes are drained, `drain` should use at most six watches and 25 connections."""
     nodes, connections = server.nodes(100), []
     for node in nodes[::3]:
         server.pod(node)
@@ -596,7 +610,7 @@ async def test_large_drain_bounds_watches_and_connections(server: Simulation, ap
 
 @pytest.mark.parametrize("after", [0.5, 2.5, 4.5, 8.5, 12])
 async def test_cancelled(server: Simulation, api: Any, after: float) -> None:
-    """When it is cancelled at any stage, it should send nothing more and leave no task."""
+    """When `drain` is cancelled at any stage, it should send no further request and leave no task or watch running."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     for node in nodes * 3:

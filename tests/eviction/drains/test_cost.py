@@ -70,7 +70,9 @@ async def test_unrelated_pdbs_add_no_selector_tests(work: Counter[str]) -> None:
 
 
 async def test_unchanged_queues_are_not_decided_again(work: Counter[str]) -> None:
-    """When a node also waits for many PDBs that do not change, its steps should not decide their queues again."""
+    """When a node also waits for 40 PDBs that do not change, the drain should not call `decide` again for each of them
+    on every eviction.
+    """
     few, many = [await work_for_four_evictions(work, blocking=count) for count in (1, 40)]
     assert 0 < many["decide"] <= few["decide"] + 10
 

@@ -18,7 +18,9 @@ SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptio
 
 
 async def test_rejection_count_restarts_for_another_kind(server: Simulation, api: Any) -> None:
-    """When a 403 follows two rejections of another kind, it should not count as the third 403 in a row."""
+    """When a pod's eviction is rejected twice for overlapping PDBs and then twice with 403, `drain` should keep
+    retrying, because the first two do not count towards the limit of three 403s in a row.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, SEVERAL, times=2)
     server.faults.add(EVICTION, FORBIDDEN, times=2)
@@ -69,7 +71,9 @@ async def test_evictions_are_serialized_only_under_a_pdb(
 
 
 async def test_a_permanent_rejection_is_not_hammered(server: Simulation, api: Any) -> None:
-    """When evictions are forbidden, an operator's steps should retry twice quickly, and then back off."""
+    """When every eviction gets a 403 and `Drainer.step` is called every second, it should retry twice and then back
+    off.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, FORBIDDEN, times=None)
     async with drainer_of(api) as drainer:

@@ -23,7 +23,9 @@ CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
 def test_transitions_cover_every_state_and_event() -> None:
-    """When the transition table is read, it should cover every event, reach every state, and leave all but GONE."""
+    """When the pod state machine's transition table (`MOVES`) is inspected, it should handle every event, and have a
+    transition into every state and out of every state except GONE.
+    """
     assert set(MOVES) == set(Event)
     assert {follows for _, follows in MOVES.values()} == set(State)
     assert {state for ends, _ in MOVES.values() for state in ends} == set(State) - {State.GONE}
@@ -95,7 +97,9 @@ async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation
 
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
-    """When pods land on a node that was done early, the result should name the replacement, and the other be evicted."""
+    """When two pods that tolerate the cordon are scheduled on an already drained node, `drain` should list the one that
+    replaces an evicted pod in `left`, and evict the other.
+    """
     nodes = server.nodes(2)
     server.pod("n0", "db")
     server.budget("web", 0)
@@ -124,7 +128,9 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
-    """When a blocking PDB is deleted once a critical pod has gone, the drain should finish, after the ordinary pods."""
+    """When a pod's PDB is deleted only after a system-critical pod has gone, `drain` should avoid a deadlock by
+    evicting the unprotected pod, then the critical pod, and then the protected pod.
+    """
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
     client = server.pod("n0", stops_after=7)
@@ -158,8 +164,8 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
 
 
 async def test_last_is_strict(server: Simulation, api: Any) -> None:
-    """When a PDB blocks another pod until the timeout, it should evict a critical pod but keep a pod that matches
-    `last`.
+    """When a PDB blocks an ordinary pod until the timeout, `drain` should still evict a system-critical pod, but not a
+    pod that matches the `last` label selector.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -269,7 +275,9 @@ async def test_slow_termination_still_meets_the_timeout(
 async def test_the_other_replica_shows_how_long_pods_need(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
-    """When the other replica has left within five seconds after its grace period, less time should be reserved."""
+    """When a workload's last replica waits for a replacement that is not ready in time, `drain` should evict it earlier
+    if the first replica overran its grace period by more than five seconds, to meet the timeout.
+    """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
     await drain(api, ["n0", "n1"], timeout=90)
@@ -291,7 +299,9 @@ async def test_quick_replacement_keeps_one_pod_ready(
 
 
 async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulation, api: Any) -> None:
-    """When an app has a ready pod on another node, or all on one, none should wait."""
+    """When a workload has a ready pod on a node that is not being drained, or has all its pods on one node, `drain`
+    should evict its pods without waiting for a replacement.
+    """
     for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
         server.pod(node, app)
     await drain(api, server.nodes(3)[:2])
@@ -299,7 +309,9 @@ async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulat
 
 
 async def test_deployment_revisions_count_as_one_workload(server: Simulation, api: Any) -> None:
-    """When the two replicas belong to two revisions of a Deployment, one should wait, and say why."""
+    """When two pods belong to different ReplicaSets of one Deployment, `drain` should report that the Deployment's last
+    ready pod waits for a replacement.
+    """
     reports: list[NodeProgress] = []
     for node in server.nodes(2):
         owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": f"web-{node}", "uid": node, "controller": True}
@@ -309,7 +321,7 @@ async def test_deployment_revisions_count_as_one_workload(server: Simulation, ap
 
 
 async def test_stuck_replica_does_not_block_another_node(server: Simulation, api: Any) -> None:
-    """When a replica outlasts its grace period, that should not hold up the node of the other."""
+    """When one of two replicas never finishes terminating, `drain` should still finish the other replica's node."""
     server.nodes(2)
     server.pod("n0", stops_after=None)
     server.pod("n1")
@@ -346,7 +358,9 @@ async def test_brief_pdb_overlap_is_retried_quickly(
 
 
 async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, api: Any) -> None:
-    """When a `Drainer` may not read PDBs, and one of a pod's two keeps blocking, it should ask again after 30 s."""
+    """When RBAC forbids reading PDBs, one of a pod's two PDBs is deleted and the other still blocks, the `Drainer`
+    should slow its retries from 1 s to the normal 30 s.
+    """
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
         server.create(BUDGETS, budget(name, {"app": "web"}, allowed=0))
@@ -361,7 +375,7 @@ async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, a
 
 
 async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
-    """When the 404 is about the PDB, the pod should be tried again, and not be taken for gone."""
+    """When an eviction gets a 404 that names a PDB, `drain` should retry instead of treating the pod as deleted."""
     server.pod(*server.nodes(1))
     status = {
         "kind": "Status",
@@ -406,8 +420,8 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a PDB blocks, it should fail a dry run unless the PDB can recover, and a strict dry run unless it does
-    recover.
+    """When a PDB blocks an eviction, a dry run should fail unless the PDB is known to allow it once more pods are
+    ready. With `strict=True`, it should fail unless the PDB actually allows the eviction in time.
     """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
@@ -425,7 +439,9 @@ async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
 async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     server: Simulation, api: Any, grace_period: int | None, asked: int
 ) -> None:
-    """When a terminating pod has a longer grace period than the drain, it should be evicted, and a timeout explained."""
+    """When a pod is already terminating, `drain` should evict it only if `grace_period` is shorter than the pod's own.
+    The timeout error should then explain that the kubelet keeps the original grace period.
+    """
     pod = server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None)
     server.delete(PODS, pod)
     error = str(await failing_drain(api, "n0", grace_period=grace_period, timeout=40))
@@ -452,7 +468,9 @@ async def test_disable_eviction_deletes_pods_despite_pdbs(
 
 
 async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) -> None:
-    """When a pod outlasts its grace period by the given time, it should be named, and neither it nor its volume waited for."""
+    """When a pod is still terminating `skip_wait_for_delete_timeout` seconds after its grace period, `drain` should
+    list it in `skipped`, and wait for neither the pod nor its volume.
+    """
     pod = server.pod(*server.nodes(1), stops_after=None, detaches_after=1)
     for _ in range(2):
         node = (await drain(api, "n0", skip_wait_for_delete_timeout=20)).nodes["n0"]
@@ -495,7 +513,9 @@ async def test_strict_drain_fails_if_anything_remains(
 
 
 async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api: Any) -> None:
-    """When a tolerating pod does not come back, and the only volume belongs to a DaemonSet, a strict drain should succeed."""
+    """When an evicted pod that tolerates the cordon is not recreated, and the only attached volume belongs to a
+    DaemonSet pod, `drain(strict=True)` should succeed.
+    """
     server.pod(*server.nodes(1), tolerations=TOLERATES)
     server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
     assert str(await drain(api, "n0", strict=True)) == "n0: drained"
@@ -503,7 +523,9 @@ async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api:
 
 @pytest.mark.parametrize("restart_at", [0, 2])
 async def test_unattached_claim_does_not_hide_a_detaching_volume(server: Simulation, api: Any, restart_at: int) -> None:
-    """When claims may not be read and a DaemonSet has one for NFS, the disk of an evicted pod should be waited for."""
+    """When RBAC forbids reading PVCs and a DaemonSet pod has a PVC that needs no attachment, such as NFS, `drain`
+    should still wait for an evicted pod's volume to detach.
+    """
     server.pod(*server.nodes(1), "db", detaches_after=5)
     server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
     server.forbid(CLAIMS)

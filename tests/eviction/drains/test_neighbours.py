@@ -38,15 +38,17 @@ from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain, logg
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
     server: Simulation, api: Any, webhook: str, selector: str
 ) -> None:
-    """When a webhook strips a pod of labels and owner and deletes it later, it should be tried once and waited for."""
+    """When an eviction webhook removes a pod's labels and owner and deletes the pod later, `drain` should send one
+    eviction and wait until the pod is gone.
+    """
     server.pod(*server.nodes(1), webhook=webhook)
     await drain(api, "n0", pod_selector=selector, timeout=100, retry_interval=30)
     assert (server.elapsed, server.on("n0"), len(server.asked)) == (DELETED_AFTER + 0.5, [], 1)
 
 
 async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> None:
-    """When an accepted eviction has no effect, it should be repeated after an interval, and leave its allowed
-    disruptions to others.
+    """When an eviction is accepted but the pod keeps running, `drain` should use the PDB's disruption for another pod,
+    and repeat the first eviction after 30 s.
     """
     server.budget("web", 1)
     first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
@@ -117,7 +119,9 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 async def test_migrating_pod_is_tried_once_and_again_when_finished(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
-    """When a rejected eviction starts a migration, it should try each pod immediately, and again once it has finished."""
+    """When a webhook reacts to evictions by live-migrating the pods' workloads, a drain should try each pod immediately
+    despite its blocking PDB, and again once that pod has completed.
+    """
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
         server.budget(app, 0)
@@ -147,7 +151,9 @@ async def test_status_updates_do_not_postpone_probes(server: Simulation, api: An
 async def test_fake_blocking_pdb_is_not_stuck_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When a fake PDB allows no disruption, it should count as stuck only if all its expected pods are healthy."""
+    """When the `budget` test helper creates a PDB with `allowed=0`, a drain should treat the block as temporary and
+    send no eviction. If all expected pods are healthy, the block is permanent, so it should try each pod once.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
         server.pod(node)
@@ -187,7 +193,9 @@ TRANSIENT_FAULTS = {
 @pytest.mark.long
 @pytest.mark.parametrize("stumble", TRANSIENT_FAULTS)
 async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any, stumble: str) -> None:
-    """When the first node meets a transient error, it should still get the only disruption of all three PDBs."""
+    """When two nodes share three PDBs that each allow one disruption, and the first node hits a transient error,
+    `drain` should still give all three disruptions to the first node.
+    """
     nodes = server.nodes(2)
     for app in "abc":
         server.budget(app, 1, replaced_after=None)
@@ -229,7 +237,9 @@ async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: 
     ],
 )
 async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
-    """When a pod is critical or named as last, it should be tried only when the others are gone, and say so meanwhile."""
+    """When a pod has a system-critical priority class or matches the `last` label selector, `drain` should evict it
+    only after the other pods are gone, and report that reason while it waits.
+    """
     storage, client = server.pod(*server.nodes(1), "storage", **spec), server.pod("n0", stops_after=9)
     reports: list[NodeProgress] = []
     await drain(api, "n0", on_progress=reports.append, **options)
@@ -307,7 +317,9 @@ async def test_no_wait_for_volumes(server: Simulation, api: Any, stateful: str, 
 async def test_forbidden_claims_fall_back_to_counting_volumes(
     server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the volumes of staying pods may not be read, it should wait until no more than those are left, and name them."""
+    """When RBAC forbids reading PVCs or PVs, `drain` should wait until no more volumes are attached than the remaining
+    DaemonSet pods use, and name the attached volumes in its result and a warning.
+    """
     server.forbid(resource)
     result = await drain(api, stateful)
     assert (result.nodes[stateful].volumes, list(server.attached)) == (("agent-1",), ["agent-1"])
@@ -320,7 +332,9 @@ async def test_forbidden_claims_fall_back_to_counting_volumes(
 async def test_forbidden_attachments_fall_back_to_node_status(
     server: Simulation, api: Any, stateful: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When attachments may not be listed, it should go by the node's status, and warn once, and only if there were volumes."""
+    """When RBAC forbids listing VolumeAttachments, `drain` should use the node's `status.volumesAttached` instead. It
+    should warn once, and not at all for a node without volumes.
+    """
     server.forbid(ATTACHMENTS)
     server.create(NODES, {"metadata": {"name": "empty"}})
     await drain(api, "empty")
@@ -332,14 +346,18 @@ async def test_forbidden_attachments_fall_back_to_node_status(
 
 @pytest.mark.parametrize("fault", [INTERNAL_ERROR, faults.NoAnswer()], ids=["error", "silence"])
 async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, stateful: str, fault: Any) -> None:
-    """When the list of attachments fails, that should not count as detached, and the result say so when time is up."""
+    """When listing VolumeAttachments keeps failing, `drain` should wait until its timeout and report "volumes not
+    checked" instead of assuming that the volumes are detached.
+    """
     server.faults.add(match("list", ATTACHMENTS), fault, times=None)
     assert "n0: drained; volumes not checked" in str(await drain(api, stateful, timeout=20))
     assert server.elapsed == pytest.approx(20)
 
 
 async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
-    """When many nodes get no response about volumes, another node's evictions should go on, and `volume_timeout` hold."""
+    """When the LIST of VolumeAttachments hangs for many empty nodes, `drain` should keep evicting another node's pods,
+    and stop waiting for volumes after `volume_timeout`.
+    """
     *_, busy = nodes = server.nodes(25)
     server.budget("web", 1)
     for _ in range(2):
@@ -359,7 +377,9 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
 
 
 async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api: Any) -> None:
-    """When a step has its own volume timeout, that should outlast the deadline, and the node stay done afterwards."""
+    """When `Drainer.step` is given a `volume_timeout` that ends after its deadline, it should wait that long for an
+    attached volume, and report the node as done from then on.
+    """
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
     async with InformerFactory(api) as factory:
@@ -399,7 +419,9 @@ async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: A
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When three pods on each of two nodes are rejected, the gauge should count nodes, and pods only behind a webhook."""
+    """When the evictions of three pods on each of two nodes are rejected, `eviction_blocked_keys` should be 2 (one per
+    node), or 6 (one per pod) if a webhook denied them.
+    """
     for node in server.nodes(2):
         for app in "abc":
             server.pod(node, app)
@@ -450,7 +472,9 @@ async def test_every_request_renews_expired_credentials(server: Simulation, api:
 
 @pytest.mark.every_host
 async def test_drain_works_on_every_event_loop(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When the loop is uvloop or starts tasks eagerly, a drain should keep its order, and end by an error or a deadline too."""
+    """When the event loop is uvloop or starts tasks eagerly, `drain` should still empty nodes in the given order, honor
+    its timeout, and propagate an exception from `on_progress`.
+    """
     nodes = server.nodes(3)
     server.budget("web", 1, replaced_after=0.02)
     for node in nodes[:2] * 2:

@@ -38,7 +38,9 @@ def pod_at(version: str) -> Pod:
     [("10", "9", False), ("10", "10", False), ("10", "11", True), ("10", "a9", True), ("a9", "10", True)],
 )
 def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applied: bool) -> None:
-    """When an event follows a list, it should be ignored only if both versions are numbers and it is not newer."""
+    """When a pod's watch event arrives after a LIST, `NodeState` should ignore the event only if both resourceVersions
+    are numeric and the event's is not greater.
+    """
     state = NodeState("n0", OPTIONS)
     state.on_list(NODE, PodList([], {}, listed), 0, server_ahead_seconds=0)
     state.on_event(pod_at(event), 1, deleted=False)
@@ -46,7 +48,9 @@ def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applie
 
 
 def test_pod_of_a_forgotten_drain_is_not_new() -> None:
-    """When a node's new drain no longer lists a pod, a step of its forgotten drain should not take that pod for new."""
+    """When a node's drain is restarted and a pod is gone from the new LIST, the old drain's `NodeState` should not
+    treat that pod as newly scheduled.
+    """
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)
     current = NodeState("n0", OPTIONS, returning_pods=forgotten.returning_pods)
@@ -55,7 +59,7 @@ def test_pod_of_a_forgotten_drain_is_not_new() -> None:
 
 
 def test_replicas_are_swept_every_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a drain ends every minute, the replicas of all nodes should be scanned only about every ten minutes."""
+    """When a drain ends every minute, `ReplicaTracker` should scan for outdated records only about every ten minutes."""
     sweeps: list[float] = []
     sweep = ReplicaTracker._sweep
 

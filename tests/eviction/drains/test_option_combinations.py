@@ -20,7 +20,9 @@ from .simulation import PODS
 async def test_strict_step_times_out_while_waiting_for_volumes(
     server, api, strict, deadline_seconds, volume_timeout, timed_out
 ):
-    """When a volume stays attached, it should report `timed_out` only if the deadline has failed the node."""
+    """When a volume stays attached, `Drainer.step` should set `timed_out` only if `strict=True` and the deadline
+    expires before `volume_timeout` does.
+    """
     server.pod(*server.nodes(1), detaches_after=500)
     deadline = in_seconds(deadline_seconds)
     async with drainer_of(api, strict=strict, volume_timeout=volume_timeout) as drainer:

@@ -61,7 +61,9 @@ def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
 
 
 async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
-    """When a PDB briefly counts one pod too few, it should not be taken for stuck."""
+    """When a PDB's `expectedPods` drops briefly while a replica is recreated, `drain` should not report the PDB as
+    permanently blocking, and should still evict the system-critical pod last.
+    """
     db, dns = lose_a_replica(server)
     set_status_at(server, 2, expectedPods=3)
     set_status_at(server, 10, currentHealthy=3, disruptionsAllowed=1)
@@ -72,7 +74,9 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
 
 
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
-    """When a PDB has lost a pod for good, it should count as stuck after five seconds, despite further updates."""
+    """When a PDB's lost replica is not recreated within five seconds, `drain` should report the PDB as permanently
+    blocking and evict the waiting system-critical pod, despite further status updates.
+    """
     db, dns = lose_a_replica(server)
     set_status_at(server, 4, currentHealthy=1)
     assert STUCK_PDB_ADVICE in str(await failing_drain(api, "n0", timeout=20))

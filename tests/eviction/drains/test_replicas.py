@@ -21,7 +21,9 @@ from .simulation import GRACE, PODS, Simulation
 async def test_last_ready_pod_waits_for_a_starting_replacement(
     server: Simulation, api: Any, moves_to: Any, seconds: int
 ) -> None:
-    """When a replacement is starting, the last ready pod should wait for it, and otherwise only until one should exist."""
+    """When an evicted replica's replacement is starting, `drain` should keep the workload's last ready pod until the
+    replacement is ready or time runs short. If no replacement is scheduled, it should wait only a few seconds.
+    """
     nodes = server.nodes(2)
     _, last = (server.pod(node, stops_after=1, moves_to=moves_to, terminationGracePeriodSeconds=2) for node in nodes)
     await drain(api, nodes, timeout=30)
@@ -32,7 +34,9 @@ async def test_last_ready_pod_waits_for_a_starting_replacement(
 async def test_wait_leaves_time_for_the_remaining_grace_periods(
     server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
 ) -> None:
-    """When the other replica left on time, the wait should leave five seconds plus the grace periods that follow."""
+    """When a replacement never becomes ready, `drain` should evict the workload's last ready pod early enough to leave
+    five seconds plus the remaining pods' grace periods before the timeout.
+    """
     nodes = server.nodes(2)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes)
     if successor:
@@ -42,7 +46,9 @@ async def test_wait_leaves_time_for_the_remaining_grace_periods(
 
 
 async def test_replacements_are_listed_by_shared_labels(server: Simulation, api: Any) -> None:
-    """When replicas have labels of their own, or a webhook has removed all, only the shared ones should be listed."""
+    """When replicas have per-pod labels, or a webhook has removed one replica's labels, `drain` should list replacement
+    pods using only the common labels, such as `app=web`.
+    """
     nodes = server.nodes(3)
     server.pod("n0", webhook="takes over")
     for node in nodes[1:]:
@@ -89,7 +95,9 @@ async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) 
 
 
 async def test_ignored_eviction_delays_the_last_replica(server: Simulation, api: Any) -> None:
-    """When the other replica's eviction is accepted without effect, the last one should wait a default grace period."""
+    """When the eviction of one of two replicas is accepted but the pod keeps running, `drain` should wait about one
+    default grace period before it evicts the other replica.
+    """
     nodes = server.nodes(2)
     server.pod("n0", webhook="swallows")
     last = server.pod("n1")

@@ -23,7 +23,9 @@ from .test_commands import failing_drain
 async def test_new_pod_stays_only_if_the_eviction_can_have_caused_it(
     server: Simulation, api: Any, webhook: str, stays: bool
 ) -> None:
-    """When a tolerating pod arrives after an eviction, it should stay only if that eviction can have caused it."""
+    """When a new replica that tolerates the cordon appears after an eviction request, `drain` should leave it on the
+    node as a replacement only if that request was accepted or made a webhook orphan the old pod.
+    """
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == (("default/web-1",) if stays else ())
@@ -90,7 +92,9 @@ async def test_returning_pod_stays_only_if_it_tolerates_the_cordon(
 
 
 async def test_a_strict_drain_waits_for_a_returning_pod(server: Simulation, api: Any) -> None:
-    """When a tolerating pod does not return, a strict drain should end two seconds after the node became empty."""
+    """When an evicted pod tolerates the cordon, `drain(strict=True)` should wait two more seconds after the node is
+    empty, in case the pod is recreated there.
+    """
     server.pod(*server.nodes(1), tolerations=TOLERATES)
     await drain(api, "n0", strict=True)
     assert server.elapsed == 2.5

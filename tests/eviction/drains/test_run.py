@@ -31,7 +31,9 @@ async def test_single_node_error_has_no_summary_line(server: Simulation, api: An
 
 
 async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulation, api: Any) -> None:
-    """When two drained nodes get a new pod whenever the other has finished, it should go back three times only."""
+    """When each of two nodes gets a new pod whenever the other is drained, `drain` should revisit finished nodes only
+    three times in total.
+    """
     nodes = server.nodes(2)
     server.pod("n1", "db", stops_after=2)
     server.later(1, server.pod, "n0", "late")
@@ -46,7 +48,9 @@ async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulati
 
 @pytest.mark.parametrize(("seconds", "requeue"), [(100, Requeue.after(30)), (2, Requeue.DONE)])
 async def test_a_strict_failure_is_checked_again(server: Simulation, api: Any, seconds: int, requeue: Requeue) -> None:
-    """When `strict` fails a node, a step should ask for another one only before the deadline."""
+    """When `strict=True` fails a node because an evicted pod was recreated there, `Drainer.step` should request a
+    requeue only if the deadline has not passed.
+    """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     async with drainer_of(api, strict=True) as drainer:
         deadline = in_seconds(seconds)
@@ -93,7 +97,9 @@ async def test_node_replaced_after_its_drain_is_left_alone(server: Simulation, a
 async def test_on_cordon_error_stops_the_drain(
     server: Simulation, api: Any, kind: type[Exception], uncordoned_later: bool
 ) -> None:
-    """When `on_cordon` raises what a request could raise, it should stop the drain before the node is cordoned."""
+    """When `on_cordon` raises TimeoutError or ApiError, `drain` should propagate the exception without cordoning the
+    node, instead of retrying as for a failed request.
+    """
     server.pod(*server.nodes(1), stops_after=5)
     if uncordoned_later:
         server.patch(NODES, "n0", {"spec": {"unschedulable": True}})

@@ -21,7 +21,9 @@ def owned_by(name: str) -> list[dict[str, Any]]:
 
 
 async def test_a_pod_that_is_kept_ready_reserves_nothing(server: Simulation, api: Any) -> None:
-    """When a workload's last ready pod waits, a later node should use the disruption that their shared PDB allows."""
+    """When a workload's last ready pod waits for a replacement, `drain` should give its PDB's next disruption to
+    another workload's pod on a later node.
+    """
     nodes = server.nodes(3)
     server.budget("web", 1)
     server.edit("web-elsewhere", ownerReferences=owned_by("another"))
@@ -34,7 +36,9 @@ async def test_a_pod_that_is_kept_ready_reserves_nothing(server: Simulation, api
 
 
 async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation, api: Any) -> None:
-    """When the evictions of the first node keep failing, the next node should get the disruption after five seconds."""
+    """When two nodes share a PDB and the first node's evictions keep failing, `drain` should give the allowed
+    disruption to the second node after five seconds.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, second = map(server.pod, nodes)
@@ -45,7 +49,9 @@ async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation
 
 @pytest.mark.parametrize("outage_seconds", [6, 9, 17])
 async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api: Any, outage_seconds: int) -> None:
-    """When all evictions fail for more than five seconds, the first node should still get the only disruption."""
+    """When two nodes share a PDB that allows one disruption and all evictions fail for more than five seconds, `drain`
+    should still give that disruption to the first node afterwards.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1, replaced_after=None)
     first, _ = map(server.pod, nodes)
@@ -56,7 +62,9 @@ async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api
 
 
 async def test_failed_migration_trigger_is_retried_quickly(server: Simulation, api: Any) -> None:
-    """When the request that should start a migration fails on its way, it should be repeated without waiting 30 s."""
+    """When an eviction gets a 500 before it reaches the webhook that would live-migrate the pod, `drain` should retry
+    after 1 s instead of 30 s, although the pod's PDB blocks.
+    """
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
     server.faults.add(EVICTION, INTERNAL_ERROR)
@@ -75,7 +83,9 @@ async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) 
 
 
 async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) -> None:
-    """When the watch has missed that a PDB allows disruptions, all pods should follow the first successful probe."""
+    """When the watch misses that a PDB allows disruptions again, `drain` should evict all of the PDB's pods as soon as
+    its periodic trial eviction succeeds.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
         server.pod(node)
@@ -134,7 +144,9 @@ async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, s
 
 
 async def test_one_error_does_not_block_the_next_node(server: Simulation, api: Any) -> None:
-    """When the first node's evictions fail for good, one error on the next node should not block that node too."""
+    """When two nodes share a PDB, the first node's evictions always fail and the second node's eviction fails once,
+    `drain` should still evict the second node's pod within seconds.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, second = map(server.pod, nodes)
@@ -148,7 +160,9 @@ async def test_one_error_does_not_block_the_next_node(server: Simulation, api: A
 async def test_overdue_node_yields_after_two_seconds(
     server: Simulation, api: Any, opens_at: int, woken_at: int
 ) -> None:
-    """When the first node's step is two seconds overdue, the next node should get its disruption, and not before."""
+    """When two nodes wait for one PDB and the operator is two seconds late in calling `Drainer.step` for the first, the
+    allowed disruption should go to the second node, and no sooner.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     _, second = map(server.pod, server.nodes(2))
     server.later(opens_at - 0.01, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
@@ -161,7 +175,7 @@ async def test_overdue_node_yields_after_two_seconds(
 
 
 async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, api: Any) -> None:
-    """When a node is forgotten while its step is running, it should leave nothing in the queues or the throttle."""
+    """When `Drainer.forget` is called for a node during its `step`, the throttle should keep no entry for that node."""
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(2))
@@ -173,7 +187,9 @@ async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, 
 
 
 async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> None:
-    """When a node fails while another of its pods is first in a queue, the next node should not wait for that pod."""
+    """When a node's drain fails while one of its pods is first in line for a PDB, the next node should get that PDB's
+    next disruption without delay.
+    """
     nodes = server.nodes(2)
     server.budget("web", 0)
     forbidden, _, later = server.pod("n0", "db"), server.pod("n0"), server.pod("n1")
@@ -184,7 +200,9 @@ async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> N
 
 
 async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any) -> None:
-    """When a new pod joins a PDB that needs all its pods, it should get its one request at once, as the others did."""
+    """When a new pod appears under a PDB that can never allow a disruption, `drain` should promptly try to evict it
+    once, as it did for the existing pod.
+    """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     server.later(5, server.pod, "n0")
@@ -193,7 +211,9 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
 
 
 async def test_late_node_without_a_pdb_releases_the_next(server: Simulation, api: Any) -> None:
-    """When the first node's pods arrive late and need no PDB, the next node should continue at that moment."""
+    """When a slow read of the first node shows that no PDB covers its pods, `drain` should evict the second node's
+    PDB-protected pod as soon as that read ends.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     server.pod("n0", "db")
@@ -204,7 +224,9 @@ async def test_late_node_without_a_pdb_releases_the_next(server: Simulation, api
 
 
 async def test_uncounted_disruption_is_reused_after_two_seconds(server: Simulation, api: Any) -> None:
-    """When a PDB has not counted an accepted eviction for 2 s, the next step should use the disruption at once."""
+    """When a PDB's `disruptionsAllowed` has not dropped two seconds after an accepted eviction, `drain` should use that
+    disruption for another pod at its next opportunity.
+    """
     server.nodes(1)
     server.budget("web", 1)
     server.pod("n0", webhook="takes over")

@@ -25,7 +25,9 @@ UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 async def test_watched_node_is_still_read_periodically(
     server: Simulation, api: Any, watches: str, reads: list[int]
 ) -> None:
-    """When a pod terminates slowly, the node should be read every 30 s, and early if the watch has shown nothing."""
+    """When a pod terminates slowly, `drain` should GET the node every 30 s despite its watches, and already after 5 s
+    if the watches have delivered no event.
+    """
     server.pod(*server.nodes(1), stops_after=70)
     if watches == "silent":
         server.faults.add(match("watch"), faults.DropEvents(), times=None)
@@ -34,7 +36,9 @@ async def test_watched_node_is_still_read_periodically(
 
 
 async def test_polling_slows_down(server: Simulation, api: Any) -> None:
-    """When pods may not be watched, the polls should be a second apart, and later a tenth of the time waited."""
+    """When RBAC forbids watching pods, `drain` should poll every second at first, and later at intervals of a tenth of
+    the time that it has waited.
+    """
     server.pod(*server.nodes(1), stops_after=20)
     server.forbid(PODS, "watch")
     await drain(api, "n0")
@@ -59,7 +63,9 @@ async def test_forbidden_watch_pauses_and_unauthorized_backs_off(
 
 
 async def test_no_polls_for_rejected_pods(server: Simulation, api: Any) -> None:
-    """When pods may not be watched and only wait for their PDB, the step should not ask for a poll."""
+    """When RBAC forbids watching pods and a PDB blocks all of a node's pods, `Drainer.step` should requeue after 30 s
+    instead of polling every second.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     server.pod(*server.nodes(1))
     server.forbid(PODS, "watch")
