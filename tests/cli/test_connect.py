@@ -81,7 +81,9 @@ async def test_invalid_context_namespace_is_an_error_unless_overridden(
 
 
 async def test_unknown_context_lists_the_available_ones(cli: Cli, tmp_path: Path) -> None:
-    """When the context is not in the kubeconfig, it should end with one line that lists those that are."""
+    """When `--context` names a context that is not in the kubeconfig, the command should exit with 2 and print one line
+    that lists the available contexts.
+    """
     path = config(tmp_path / "k", "a", "b", current="a")
     done = await cli("scan", "pods", "--kubeconfig", str(path), "--context", "x")
     assert (done.code, done.err) == (2, f"error: {path} has no context x; choose one of: a, b\n")

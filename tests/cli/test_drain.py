@@ -87,7 +87,9 @@ async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
 async def test_kubectl_command_lines_of_public_scripts_work(
     server: Simulation, cli: Cli, kubeconfig: Path, line: str
 ) -> None:
-    """When it replaces kubectl in a public script's command line, it should drain the named node and no other."""
+    """When `drain` is run with the arguments of `kubectl drain` calls from public scripts, it should drain the named
+    node and no other.
+    """
     server.pod("n0", volumes=[{"emptyDir": {}}])
     agent, other = server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1")
     outcome = await cli(*(word.replace("FILE", str(kubeconfig)) for word in line.split()))
@@ -97,7 +99,9 @@ async def test_kubectl_command_lines_of_public_scripts_work(
 
 @pytest.mark.parametrize(("flag", "verbose"), [("-v", True), ("-v=2", True), ("--v 10", True), ("-v 0", False)])
 def test_verbosity_level_is_not_parsed_as_a_node(flag: str, verbose: bool) -> None:
-    """When `-v` has a level, any but 0 should show the log, and none should be taken for a node."""
+    """When `drain` gets a kubectl verbosity level, as in `--v 10 n0`, it should not treat the number as a node name,
+    and should enable verbose logging unless the level is 0.
+    """
     options = parse(["drain", *flag.split(), "n0"])
     assert (options.verbose, options.nodes) == (verbose, ["n0"])
 
@@ -133,7 +137,9 @@ async def test_strict_fails_on_attached_volumes_and_recreated_pods(server: Simul
 
 
 async def test_skip_wait_for_delete_timeout_skips_a_stuck_pod(server: Simulation, cli: Cli) -> None:
-    """When a pod has been past its grace period for the given seconds, it should be skipped and named."""
+    """When a pod is still terminating 60 s after its grace period, `drain --skip-wait-for-delete-timeout=60` should
+    stop waiting, list the pod as skipped and succeed.
+    """
     server.pod("n0", stops_after=None)
     outcome = await cli("drain", "n0", "--skip-wait-for-delete-timeout=60", "--timeout=10m", "-o", "json")
     document: Any = outcome.json
@@ -215,7 +221,9 @@ async def test_sigterm_before_the_drain_changes_nothing(server: Simulation, cli:
 
 
 def test_progress_of_many_nodes_fits_the_terminal() -> None:
-    """When 30 nodes with long names share 80 columns, it should show the total and every reason in full, failures first."""
+    """When 30 nodes with long names are drained in an 80-column terminal, the progress display should fit that width
+    and show the totals and the full text of each reason why pods remain, with failures first.
+    """
     closed = "disruption budget web allows no disruption even with all its pods ready: add a replica or lower its minAvailable"
     names = [f"ip-10-0-{number}-142.eu-central-1.compute.internal" for number in range(30)]
     states = [NodeProgress(names[0], done=True, evicted=("shop/db-0",))]
@@ -244,7 +252,9 @@ def test_progress_of_many_nodes_fits_the_terminal() -> None:
     ],
 )
 async def test_missing_flag_is_named_and_nothing_is_evicted(server: Simulation, cli: Cli, flag: str, pod: Any) -> None:
-    """When a pod needs a flag that is off, it should evict nothing, name the flag, and say what stays cordoned."""
+    """When evicting a pod requires a flag that is off, such as `--force` for an unmanaged pod, `drain` should evict
+    nothing, name the flag, and print the command that uncordons the node.
+    """
     server.pod("n0", **pod)
     outcome = await cli("drain", "n0", f"{flag}=false", "--context", "fake")
     _, first, last = outcome.err.splitlines()
@@ -290,7 +300,9 @@ async def test_unreadable_node_gets_uncordon_advice_only_after_a_cordon(
 
 @pytest.mark.parametrize("words", [["n9"], ["--force", "false"], ["--delete-emptydir-data", "0"]])
 async def test_unknown_node_fails_before_any_change(server: Simulation, cli: Cli, words: list[str]) -> None:
-    """When a named node does not exist, such as a word meant as a flag's value, it should change nothing, like kubectl."""
+    """When one of the named nodes does not exist, `drain` should fail without changing anything, like kubectl. This
+    includes `--force false`, where `false` is parsed as a node name.
+    """
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     version = server.resource_version
     outcome = await cli("drain", "n0", *words)
@@ -380,7 +392,9 @@ async def test_selector_that_matches_no_node_exits_with_0(server: Simulation, cl
 async def test_invalid_arguments_are_rejected_before_any_request(
     server: Simulation, cli: Cli, arguments: list[str], named: str
 ) -> None:
-    """When a flag is not honoured or an argument is wrong, it should be named, without a secret, before any request."""
+    """When `drain` gets an invalid argument or an unsupported kubectl flag such as `--token=...`, it should name the
+    argument, print no secret value, and send no request.
+    """
     error = (await cli("drain", *arguments)).error
     assert (named in error, "s3cret" in error, server.requests) == (True, False, []), error
 

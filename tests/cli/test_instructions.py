@@ -22,7 +22,9 @@ CHECK = "--check=duration:spec.nodeDrainTimeout"
     ],
 )
 async def test_cluster_flags_precede_the_kubectl_commands(server: FakeApiServer, cli: Cli, command: list[str]) -> None:
-    """When a flag selects the cluster, it should say that the printed kubectl commands need that flag too."""
+    """When `scan` or `watch` is run with `--context` and suggests `kubectl patch` commands, it should first tell the
+    user to add the same flag to each of those commands.
+    """
     server.create(CRDS, nodepools_crd(nodeDrainTimeout={"type": "string"}))
     server.create(NODEPOOLS, pool("a", "1"))
     out = (await cli(*command, "nodepools", "-A", "--context", "fake")).out

@@ -63,7 +63,9 @@ async def test_scan_reports_objects_that_the_model_rejects(server: FakeApiServer
 
 
 async def test_misspelled_model_field_gets_a_note(cli: Cli) -> None:
-    """When a model reads a snake_case key and objects have it in camelCase, it should print a note and exit with 0."""
+    """When the class given to `scan --model` reads `node_drain_timeout` but the objects have `nodeDrainTimeout`, the
+    command should print a note about the mismatch and exit with 0.
+    """
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:Snake")
     assert found.code == 0
     assert found.out.endswith("none is invalid (validated with the model my_pools:Snake)\n")

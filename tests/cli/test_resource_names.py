@@ -51,7 +51,9 @@ async def test_scope_comes_from_discovery(server: FakeApiServer) -> None:
 
 
 async def test_short_name_resolves_unless_it_is_another_full_name(server: FakeApiServer) -> None:
-    """When a kind has a short name, it should be found by it, but not where that is the full name of another."""
+    """When `resolve` gets a short name such as `np`, it should return the resource with that short name. If a CRD
+    declares `pods` as a short name, `pods` should still resolve to the core Pod resource.
+    """
     entry = {"kind": "NodePool", "namespaced": True, "verbs": ["list"], "shortNames": ["np", "pods"]}
     document(server, {"name": "nodepools", **entry})
     async with server.api_client() as api:
@@ -67,7 +69,9 @@ async def test_full_name_costs_one_request(server: FakeApiServer) -> None:
 
 
 async def test_ambiguous_name_lists_the_candidates(server: FakeApiServer) -> None:
-    """When two groups have the name, both should be named, and the choice left to the user."""
+    """When two API groups both have a resource called `nodepools`, `resolve` should raise an error that lists both
+    fully qualified names.
+    """
     server.add_resource(KARPENTER)
     async with server.api_client() as api:
         with pytest.raises(CommandError) as error:
@@ -80,7 +84,9 @@ async def test_ambiguous_name_lists_the_candidates(server: FakeApiServer) -> Non
 
 
 async def test_the_core_group_comes_first(server: FakeApiServer) -> None:
-    """When the core group has the name, another group should not make it ambiguous: most clusters have pods twice."""
+    """When both the core API group and the metrics API group have a resource called `pods`, `resolve` should choose the
+    core resource instead of reporting an ambiguous name.
+    """
     server.add_resource(METRICS)
     async with server.api_client() as api:
         assert await resolve(api, "pods") == PODS

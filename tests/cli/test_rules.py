@@ -71,7 +71,9 @@ PLACE = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties"
 def test_cel_rule_is_added_at_the_deepest_schema_node(
     spec: dict[str, Any], check: str, place: str | None, rule: str | None
 ) -> None:
-    """When a check becomes a CRD validation rule, it should add the rule at the deepest schema node on the field path."""
+    """When a check such as `quantity:spec.a` is translated to a CEL rule, the generated CRD patch should add the rule
+    to `x-kubernetes-validations` as close to the checked field as the schema allows.
+    """
     if place is None:
         with pytest.raises(CommandError, match="CEL cannot name"):
             make(spec, check)
@@ -192,7 +194,9 @@ def test_field_names_are_escaped_for_cel(name: str, escaped: str) -> None:
 
 @pytest.mark.parametrize(("check", "version"), [("quantity:spec.a", "1.29"), ("quantity:spec.many[*]", "1.25")])
 def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -> None:
-    """When a rule in the CRD needs a newer server, it should name that version; a rule of the policy alone does not count."""
+    """When the generated CRD validation rules need a newer Kubernetes version (1.29 for `isQuantity`), the output
+    should name that version. A rule that appears only in the ValidatingAdmissionPolicy should not raise that minimum.
+    """
     asked = [parse_check("duration:spec.a"), parse_check(check)]
     text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
     assert f"They need Kubernetes {version} or newer" in text
@@ -200,13 +204,17 @@ def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_check_has_a_rule_with_a_known_minimum_version(kind: str) -> None:
-    """When a kind of check is translated to CEL, it should call only functions whose Kubernetes version is recorded."""
+    """When any type of `--check`, such as `duration` or `quantity`, is translated to CEL, the expression should call
+    only functions whose minimum Kubernetes version is listed in `cel.FUNCTIONS`.
+    """
     called = set(re.findall(r"(\w+)\(", cel.expression("object", None, ["spec", None, "size"], kind)))
     assert called
     assert called <= cel.FUNCTIONS.keys(), "add the new function to FUNCTIONS in informer/cli/cel.py"
 
 
 def test_notes_stay_comments() -> None:
-    """When a note names a field that contains a line break, it should not add a YAML document to the output."""
+    """When a YAML comment in the output of `--print-rules` quotes a field name that contains a line break, the rest of
+    the name should not escape the comment and become another YAML document.
+    """
     asked = [parse_check("duration:spec.a"), parse_check('duration:spec["x\\nkind: Pod"]')]
     assert len(kube_yaml.load_all(rules.text(asked, RESOURCE, crd({"a": TEXT})))) == 2

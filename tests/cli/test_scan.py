@@ -142,8 +142,8 @@ MISSING = "(context fake) has no namespace"
 async def test_empty_namespace_gets_a_note_if_it_may_be_wrong(
     server: FakeApiServer, cli: Cli, command: str, options: tuple[str, ...], namespaces: str | None, said: str
 ) -> None:
-    """When an empty namespace was only the default or is not known to exist, it should note that it may be the wrong
-    one.
+    """When `scan` or `watch` finds no objects in a namespace that came from the kubeconfig context or is not known to
+    exist, it should print a note that the namespace may be wrong.
 
     namespaces: the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     """
@@ -237,7 +237,9 @@ async def test_crd_schema_reports_violations_and_unchecked_rules(server: FakeApi
 
 
 async def test_several_fix_commands_get_a_hint_to_unset_value(server: FakeApiServer, cli: Cli) -> None:
-    """When it prints fix commands for several objects, it should advise running `unset VALUE` between them."""
+    """When `scan` prints several `kubectl patch` commands that read the corrected value from the shell variable VALUE,
+    it should advise running `unset VALUE` between them.
+    """
     hint = "with `unset VALUE` before the next one"
     server.create(NODEPOOLS, pool("a", "1"))
     assert hint not in (await cli("scan", "nodepools", "-A", *CHECK)).out
@@ -439,7 +441,9 @@ OTHER_CRD = {**CRD, "spec": {**CRD["spec"], "group": "other.test", "versions": [
 async def test_matching_crd_is_selected_from_a_bundle(
     server: FakeApiServer, cli: Cli, tmp_path: Path, documents: list[object]
 ) -> None:
-    """When a file holds more than the CRD, it should take the one that kubectl would install for the resource."""
+    """When `--crd-file` contains several YAML documents or a List, `scan` should validate against the CRD of the
+    scanned resource. If that CRD appears twice, the last definition should win, as with kubectl.
+    """
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 1}})
     file = tmp_path / "bundle.yaml"
     file.write_text(yaml.safe_dump_all(documents), encoding="utf-16")
@@ -477,7 +481,9 @@ async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, 
 
 
 async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiServer, cli: Cli) -> None:
-    """When `--crd-schema` finds nothing, it should name the fields that the schema cannot validate, and alternatives."""
+    """When `scan --crd-schema` finds no invalid object, it should name the fields whose content the schema does not
+    constrain, and suggest `--error` or a stricter `--crd-file`.
+    """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("bad", "1"))
     found = await cli("scan", "nodepools", "-A", "--crd-schema")
@@ -487,7 +493,9 @@ async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiS
 
 
 async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServer, cli: Cli) -> None:
-    """When quantities are invalid, it should name the shell variables of the fix command without guessing their values."""
+    """When an object has two invalid quantities, such as `10GB` and `1TB`, `scan` should tell the user to set VALUE1
+    and VALUE2 for the suggested patch command, without guessing the correct values.
+    """
     server.create(NODEPOOLS, pool("bad") | {"spec": {"sizes": ["10GB", "1TB"]}})
     found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
     assert "run `VALUE1=...; VALUE2=...` with the correct value on a line of its own." in found.out
@@ -495,7 +503,9 @@ async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServ
 
 
 async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -> None:
-    """When a patch would need a pipeline, the table should show kubectl edit, and the JSON report keep the patch."""
+    """When a field must be a string but holds a number, `scan` should suggest `kubectl edit` in its table output, and
+    still give a `kubectl patch` command in its JSON output.
+    """
     server.create(NODEPOOLS, pool("bad", 5))
     arguments = ("scan", "nodepools", "-A", "--check", "string:spec.nodeDrainTimeout")
     table = (await cli(*arguments)).out
@@ -509,7 +519,9 @@ async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -
 async def test_required_check_works_without_openapi(
     server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault
 ) -> None:
-    """When the OpenAPI document is slow or forbidden, it should report a missing field soon, and in the usual words."""
+    """When the server's OpenAPI document hangs or is forbidden, `scan --check required:FIELD` should still report
+    within 10 s that the field is missing and that "a value" was expected.
+    """
     server.create(NODEPOOLS, pool("a", labels={"tier": "web"}))
     server.faults.add(match(when=lambda request: request.path.startswith("/openapi/")), fault)
     loop = asyncio.get_running_loop()

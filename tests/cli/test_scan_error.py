@@ -185,8 +185,9 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
 
 @pytest.mark.parametrize("name", CASES)
 async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApiServer, cli: Cli, name: str) -> None:
-    """When valid objects resemble the invalid one, it should report only the invalid object, print a `--check` that
-    also finds it, and report nothing after its deletion.
+    """When `scan --error` gets a controller's decode error, it should report the object that caused the error but no
+    similar valid object, and any `--check` that it suggests should find the same object. Once that object is deleted,
+    it should report no invalid object.
     """
     line, schema, good, bad, field, check = CASES[name]
     if schema:
@@ -214,7 +215,9 @@ async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApi
 
 
 async def test_no_error_matches_the_valid_objects_of_any_case(server: FakeApiServer, cli: Cli) -> None:
-    """When the cluster holds the valid objects of all cases, it should report none as invalid for any case's error."""
+    """When the cluster contains only valid objects, `scan --error` should report no object as invalid for any of the
+    sample decode errors in `CASES`.
+    """
     chance = random.Random(7)
     server.add_resource(SHOPS)
     specs = [spec for _, _, good, *_ in CASES.values() for spec in good if "size" not in spec]
@@ -265,7 +268,9 @@ async def test_no_error_matches_the_valid_objects_of_any_case(server: FakeApiSer
 async def test_inconclusive_match_is_reported_as_possible(
     server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str
 ) -> None:
-    """When the error does not prove that a matching object is invalid, it should list it as possible, without a fix."""
+    """When an object matches a logged decode error but may still be valid (for example, `1w` in a field that may not be
+    a duration), `scan --error` should list the object only as a possible cause and suggest no patch.
+    """
     for number, spec in enumerate(specs):
         create(server, f"p{number}", spec)
     found = await cli("scan", "--error", line, "-o", "json")
@@ -277,7 +282,9 @@ async def test_inconclusive_match_is_reported_as_possible(
 
 
 async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServer, cli: Cli) -> None:
-    """When the error's field path ends at `spec`, it should report matches only as possible and suggest no `--check`."""
+    """When a Go unmarshal error gives only `spec` as the field path, `scan --error` should list matching objects only
+    as possible causes and suggest no `--check`.
+    """
     for number in range(3):
         create(server, f"good-{number}", {"profile": "demo"})
     create(server, "tagged", {"profile": "demo", "tag": 1.6})
@@ -289,7 +296,9 @@ async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServe
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
-    """When two groups have the error's kind, it should not report a value as invalid if its own CRD requires that type."""
+    """When a Go error says that a NodePool's `spec.size` must be an integer and two API groups define NodePool, `scan
+    --error` should not report a string as invalid in the group whose CRD declares that field a string.
+    """
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
     server.create(CRDS, nodepools_crd(size=TEXT))
@@ -304,7 +313,9 @@ async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApi
 async def test_progress_is_shown_only_on_a_terminal(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When several resources are searched at a terminal, it should show which, and clear that line at the end."""
+    """When `scan --error` searches several resources, it should show a progress line such as "2 of 2: shops..." only if
+    stderr is a terminal, and erase the line at the end.
+    """
     server.add_resource(SHOPS)
     assert "\r" not in (await cli("scan", "--error", WEEK)).err
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
@@ -314,7 +325,9 @@ async def test_progress_is_shown_only_on_a_terminal(
 async def test_each_error_of_a_log_on_stdin_is_searched(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a log has errors about two kinds, it should say what it understood, and search all namespaces for each."""
+    """When a log on stdin has decode errors about two kinds, `scan --error -` should print what it extracted from each
+    error, and search all namespaces for the objects that caused them.
+    """
     server.add_resource(SHOPS)
     server.create(NODEPOOLS, pool("a", "1w", namespace="elsewhere"))
     create(server, "b", {"resources": {"limits": {"memory": "1GB"}}}, SHOPS)
@@ -331,7 +344,9 @@ async def test_each_error_of_a_log_on_stdin_is_searched(
 
 
 async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When a log has more than `MAX_ERRORS` errors and the searched ones match nothing, it should exit with 2."""
+    """When a log has more distinct decode errors than `scan --error` searches for (`MAX_ERRORS`) and no object matches
+    the searched errors, the command should exit with 2, because the result is incomplete.
+    """
     server.create(NODEPOOLS, pool("a", "1w"))
     log = "".join(f'{LIST}time: invalid duration "x{number}"\n' for number in range(MAX_ERRORS)) + LIST + WEEK
     found = await cli("scan", "--error", log, "-o", "json")
@@ -341,7 +356,9 @@ async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer
 async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When there are more invalid objects than it samples, it should still report all of them."""
+    """When 30 objects match a decode error and `scan --error` keeps a sample of only 10 for its analysis, it should
+    still report all 30 as invalid.
+    """
     monkeypatch.setattr(survey, "_SAMPLE", 10)
     for number in range(90):
         server.create(NODEPOOLS, pool(f"p{number}", "1h" if number % 3 else "1w"))
@@ -350,7 +367,9 @@ async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
 
 
 async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When one custom resource is forbidden, it should search the others, name that one, and not exit with 0."""
+    """When listing one custom resource is forbidden and no other resource has a match, `scan --error` should name the
+    forbidden resource and exit with 2.
+    """
     server.add_resource(SHOPS)
     server.faults.add(match(verb="list", resource=SHOPS), faults.status_answer(403, "Forbidden", "no"), times=None)
     found = await cli("scan", "--error", "failed to list *v1.Unicorn: " + WEEK)
@@ -362,7 +381,9 @@ async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServe
 
 
 async def test_secret_values_are_not_printed(server: FakeApiServer, cli: Cli) -> None:
-    """When Secrets are searched, it should not print their other values, not even in a suggested `--allow`."""
+    """When `scan --error` finds an invalid value in one Secret, it should not print the values that other Secrets have
+    in the same field.
+    """
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
     for name, value in {"a": "1w", "b": "planted", "c": "1h"}.items():
@@ -385,12 +406,16 @@ async def test_secret_values_are_not_printed(server: FakeApiServer, cli: Cli) ->
     ],
 )
 async def test_unusable_error_argument_exits_with_2_and_a_hint(cli: Cli, arguments: list[str], says: str) -> None:
-    """When there is no error that it understands, it should exit with 2 and say what to try."""
+    """When `scan --error` gets something other than a decode error, such as "connection refused" or a file name, or is
+    combined with `--crd-schema`, it should exit with 2 and say what to run instead.
+    """
     assert says in (await cli("scan", *arguments)).error
 
 
 async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServer, cli: Cli) -> None:
-    """When a refused connection about one kind precedes the error about another, it should search only the second."""
+    """When a log has "connection refused" for Shops followed by a decode error for NodePools, `scan --error` should
+    search only NodePools.
+    """
     server.add_resource(SHOPS)
     create(server, "good", {"timeout": "1w"}, SHOPS)
     create(server, "bad", {"timeout": "1w"})
@@ -411,8 +436,8 @@ async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServ
 async def test_match_without_a_kind_is_possible_until_confirmed(
     server: FakeApiServer, cli: Cli, schema: dict[str, str]
 ) -> None:
-    """When the error names no kind and the schema allows the value, it should report the match as possible and print a
-    command that confirms it.
+    """When a duration error names no kind and its value `1w` is found in a field whose schema allows it, `scan --error`
+    should list the object as a possible cause and print a follow-up command that confirms the match.
     """
     server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
     for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():
@@ -429,7 +454,9 @@ async def test_match_without_a_kind_is_possible_until_confirmed(
 async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, line: str
 ) -> None:
-    """When the cluster lacks the error's kind, it should exit with 2, suspect the wrong cluster and confirm no match."""
+    """When a logged decode error names a kind that the cluster does not serve, `scan --error` should say that the log
+    is probably from another cluster, report no object as invalid, and exit with 2.
+    """
     async with FakeApiServer([SHOPS]) as other:
         monkeypatch.setenv("KUBECONFIG", str(other.kubeconfig(tmp_path / "other")))
         create(other, "good", {"timeout": "1w"}, SHOPS)
@@ -439,7 +466,9 @@ async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
 
 
 async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeApiServer, cli: Cli) -> None:
-    """When a duration error matches a field that the CRD describes as a name, it should report it only as possible."""
+    """When the value `1w` from a duration error is found in a field that the CRD describes as "The name of the
+    account", `scan --error` should list the object only as a possible cause.
+    """
     server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
     create(server, "a", {"account": "1w"})
     create(server, "b", {"account": "10m"})
@@ -448,7 +477,9 @@ async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeA
 
 
 async def test_named_resource_is_trusted_unless_the_log_names_another(server: FakeApiServer, cli: Cli) -> None:
-    """When a resource is named, it should attribute the error to it, unless the log names another kind of the cluster."""
+    """When the user runs `scan nodepools --error ...`, the command should assume that the decode error is about
+    NodePools, unless the error names a different kind that the cluster serves.
+    """
     server.add_resource(SHOPS)
     create(server, "a", {"timeout": "1w"})
     assert (await cli("scan", "nodepools", "--error", f"failed to list *v1.Source: {WEEK}")).code == 1
@@ -458,7 +489,9 @@ async def test_named_resource_is_trusted_unless_the_log_names_another(server: Fa
 
 
 async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
-    """When nothing fits, it should say what it has not searched and what to try next."""
+    """When no object matches the decode error, `scan --error` should say what it did not search, such as built-in kinds
+    and other namespaces, and how to widen the search.
+    """
     found = await cli("scan", "--error", WEEK, "-n", "clusters")
     assert found.code == 0
     assert "not searched: built-in kinds, other namespaces, labels and annotations" in found.err
@@ -467,7 +500,9 @@ async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
 
 
 async def test_python_client_error_gets_a_command_that_finds_the_object(server: FakeApiServer, cli: Cli) -> None:
-    """When Python's client has failed, it should say that nothing was searched, and print a command that finds the object."""
+    """When `scan --error` gets the Python client's error "Invalid value for `containers`, must not be `None`", it
+    should say that nothing was searched, and print another command that finds the object.
+    """
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
     said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error
     assert "nothing was searched" in said

@@ -51,7 +51,9 @@ async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], l
     ],
 )
 async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str) -> None:
-    """When a record names a resource or list kind that discovery knows, it should take that as the error's kind."""
+    """When a decode error names no kind but the rest of its log record names a served resource, as in `resource=shops`,
+    `scan --error` should attribute the error to that resource.
+    """
     assert await scan(cli, log) == (["Shop"], ["shop spec.timeout"])
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
 
@@ -73,7 +75,9 @@ async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str)
     ],
 )
 async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) -> None:
-    """When a name is unknown, ambiguous, an ordinary word or in another log record, it should infer no kind from it."""
+    """When a resource name near a decode error is unknown, ambiguous, used as an ordinary word or in another log
+    record, `scan --error` should not attribute the error to that resource.
+    """
     assert await scan(cli, log) == ([None], [])
 
 
@@ -82,14 +86,18 @@ async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) ->
 )
 @pytest.mark.parametrize("order", [1, -1])
 async def test_same_error_for_two_kinds_searches_both(cli: Cli, other: str, order: int) -> None:
-    """When two records have the same error for different resources, it should search both, each once."""
+    """When a log repeats the same decode error for Shops and for NodePools, `scan --error` should search both resources
+    and report each invalid object once.
+    """
     kinds, bad = await scan(cli, "\n".join([f"INFO shops.shop.test: {FAILED}", other][::order] * 2))
     assert (sorted(map(str, kinds)), sorted(bad)) == (["NodePool", "Shop"], ["pool spec.timeout", "shop spec.timeout"])
 
 
 @pytest.mark.parametrize("before", ['WARN kube_client::client: {"kind":"PodList","items":[]}\nINFO', "INFO pods:"])
 async def test_built_in_kind_is_searched_when_the_log_names_it(server: FakeApiServer, cli: Cli, before: str) -> None:
-    """When the record names a built-in kind, it should search that kind, which it otherwise leaves out."""
+    """When the log around a decode error names a built-in kind, as in `pods:` or `PodList`, `scan --error` should
+    search that kind, although by default it searches only custom resources.
+    """
     for name, sources in {"bad": None, "good": [{"secret": {}}]}.items():
         spec = {"volumes": [{"projected": {"sources": sources}}]}
         pod = {"metadata": {"name": name, "namespace": "n"}, "spec": spec}
@@ -114,20 +122,26 @@ REPLICAS = "json: cannot unmarshal string into Go struct field NodePoolSpec.spec
 async def test_mention_of_an_unrelated_kind_does_not_hide_the_object(
     server: FakeApiServer, cli: Cli, before: str
 ) -> None:
-    """When a record mentions a kind that is not the cause, it should still find the object that the error leads to."""
+    """When a log record mentions Pods or Shops but its decode error was caused by a NodePool, `scan --error` should
+    still find the invalid NodePool.
+    """
     create(server, "bad", {"replicas": "3"})
     outcome = await cli("scan", "--error", f"{before} {REPLICAS}", "-o", "json")
     assert (outcome.code, fields(outcome.json["bad"])) == (1, ["bad spec.replicas"])
 
 
 async def test_a_mention_does_not_overrule_the_resource(cli: Cli) -> None:
-    """When the user names a resource and the log record merely mentions another, it should use the named resource."""
+    """When the user runs `scan nodepools --error ...` and the log record mentions Shops only in passing ("cannot create
+    shops..."), the command should still report the matching NodePool as invalid.
+    """
     log = f"ERROR cannot create shops.shop.test: {WEEK}\nERROR failed to list *v1.Shop: illegal base64 data"
     assert await scan(cli, log, "nodepools") == ([None, "Shop"], ["pool spec.timeout"])
 
 
 async def test_a_mention_does_not_weaken_the_kind(server: FakeApiServer, cli: Cli) -> None:
-    """When an error names its group and a repeat mentions only an ambiguous kind, it should still confirm the match."""
+    """When two API groups define Shop, and a decode error is logged once with the group and once with only `ShopList`,
+    `scan --error` should still report the matching Shop of the named group as invalid.
+    """
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
     assert (await scan(cli, log))[1] == ["shop spec.timeout"]
@@ -145,7 +159,9 @@ KOTLIN = (
 async def test_objects_that_lack_the_missing_field_are_possible(
     server: FakeApiServer, cli: Cli, valid: int, placement: Any
 ) -> None:
-    """When Jackson reports a missing field, it should list the objects that lack it at that path, and no others."""
+    """When Jackson (the Java JSON library) reports that `spec.placement.zones` is missing, `scan --error` should list
+    as possible causes exactly the objects in which that field is absent or null.
+    """
     for number in range(valid):
         create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})
     for name in ("a", "b", "c"):
@@ -155,7 +171,9 @@ async def test_objects_that_lack_the_missing_field_are_possible(
 
 
 async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiServer, cli: Cli) -> None:
-    """When the CRD requires the missing field as well, it should report the object as invalid."""
+    """When a decode error reports a missing field and the CRD also marks the field as required, `scan --error` should
+    report an object without the field as invalid, rather than only as a possible cause.
+    """
     zones = {"type": "array", "items": TEXT}
     server.create(
         CRDS, nodepools_crd(placement={"type": "object", "required": ["zones"], "properties": {"zones": zones}})
@@ -167,7 +185,9 @@ async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiSer
 
 @pytest.mark.parametrize("auth", [{}, {"type": None}])
 async def test_objects_that_lack_the_type_id_are_possible(server: FakeApiServer, cli: Cli, auth: Any) -> None:
-    """When Jackson reports a missing type id, it should list the objects in which that field is absent or null."""
+    """When Jackson (the Java JSON library) reports "missing type id property 'type'" for `auth`, `scan --error` should
+    list the objects whose `spec.auth.type` is absent or null as possible causes.
+    """
     create(server, "good", {"auth": {"type": "tls"}})
     create(server, "bad", {"auth": auth})
     log = java("Could not resolve subtype of [simple type, class a.Auth]: missing type id property 'type'", '"auth"')
@@ -197,7 +217,9 @@ ZONES = {"type": "object", "properties": {"zones": TEXT}}
 async def test_field_unknown_to_the_cluster_suggests_an_outdated_crd(
     server: FakeApiServer, cli: Cli, log, arguments, schema, spec, older
 ) -> None:
-    """When neither the CRD nor any object has the missing field, and only then, it should suspect an outdated CRD."""
+    """When a decode error reports a missing field, `scan --error` should say that the CRD may be older than the
+    controller only if neither the CRD's schema nor any object has that field.
+    """
     if schema is not None:
         server.create(CRDS, nodepools_crd(timeout=TEXT, **schema))
     create(server, "other", spec)

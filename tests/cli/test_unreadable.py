@@ -81,7 +81,9 @@ async def test_broken_conversion_webhook_blames_no_object(
 
 
 async def test_unnamed_undecodable_object_is_located_by_its_predecessor(cli: Cli, server: FakeApiServer) -> None:
-    """When the server cannot decode an object and does not name it, it should name the preceding object in the list."""
+    """When a list fails on a stored object and the API server's error does not name the object, `scan` should identify
+    it as "the object that follows" the last readable object.
+    """
     keys = fill(server, 50)
     choke_on(server, [keys[37]], "unexpected EOF")
     assert f"the object that follows {keys[36]};" in (await cli("scan", str(NODEPOOLS), "-A")).error
@@ -91,7 +93,9 @@ async def test_unnamed_undecodable_object_is_located_by_its_predecessor(cli: Cli
 async def test_search_limit_gives_a_partial_result_with_a_note(
     cli: Cli, server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    """When the search reaches a limit, it should name what it has found, and say that there may be more."""
+    """When `scan` reaches `MAX_OBJECTS` or `MAX_READS` while looking for objects that the API server cannot decrypt, it
+    should list the objects found so far and say that there may be more.
+    """
     monkeypatch.setattr(unreadable, limit, 5)
     keys = fill(server, 20)
     choke_on(server, keys, NOT_DECRYPTED)

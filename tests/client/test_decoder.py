@@ -104,8 +104,8 @@ def test_list_fields_may_come_in_any_order(items: list[bytes], order: Sequence[s
     ],
 )
 def test_only_the_top_level_items_are_read(form: bytes) -> None:
-    """When other fields resemble `items`, or `items` is written unusually, it should return exactly the list's own
-    items.
+    """When a LIST response has other arrays that resemble its `items`, such as a nested `items` field, the streaming
+    decoder should return only the objects in the top-level `items` array.
     """
     assert texts(read(form % builtin("a"))) == [builtin("a")]
 
@@ -137,7 +137,9 @@ def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
     ],
 )
 def test_misleading_item_boundaries_do_not_change_the_page(items: list[bytes]) -> None:
-    """When item boundaries are not where they appear to be, it should give the same result as decoding each item alone."""
+    """When it is hard to tell where the items of a LIST response begin (for example, an item contains a list of similar
+    objects), the streaming decoder should give the same result as decoding each item separately.
+    """
     text = body(*items)
     expected = [found for item in items if (found := DECODER.decode(item)) is not None]
     page = read(text)
@@ -209,8 +211,8 @@ def test_large_page_is_read_without_a_second_copy() -> None:
 def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
     item: bytes, style: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When one of many items is invalid JSON, it should use the slow bracket scanner for only a few items, in any
-    formatting.
+    """When one of 100 items in a compact or indented LIST response is invalid JSON, the decoder should quarantine that
+    item, and use `brackets.Scanner`, its slow fallback for finding an item's end, at most four times.
     """
     scanner = mock.Mock(wraps=brackets.Scanner)
     monkeypatch.setattr(brackets, "Scanner", scanner)
@@ -223,7 +225,9 @@ def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
 
 
 def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When only some custom resources have a field before `kind`, it should rarely use the slow bracket scanner."""
+    """When half of 100 listed custom resources have an extra JSON field before `kind`, the decoder should use
+    `brackets.Scanner`, its slow fallback for finding an item's end, at most four times.
+    """
     monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
     items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
     assert texts(read(body(*items))) == items
@@ -250,7 +254,9 @@ def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes,
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
 def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, beyond: int, lists: int) -> None:
-    """When an object is as short as its depth allows, inside its managed fields or beside them, the limit should be exact."""
+    """When an object's JSON is nested exactly `MAX_DEPTH` levels deep, the decoder should accept the object, and
+    quarantine it at one level more. This should hold for the shortest possible JSON, inside or outside `managedFields`.
+    """
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
     assert isinstance(DECODER.decode(form % deep), Withheld if beyond else Item)
@@ -258,7 +264,9 @@ def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, 
 
 @given(st.lists(st.tuples(st.integers(0, 700), st.booleans()), min_size=3, max_size=30), st.integers(1, 9_000))
 def test_items_of_mixed_sizes_are_split_on_the_fast_path(shapes: list[tuple[int, bool]], size: int) -> None:
-    """When items vary in size or contain nested lists, it should split them correctly without the slow bracket scanner."""
+    """When the items of a LIST response vary in size or contain nested lists, the decoder should separate them
+    correctly without `brackets.Scanner`, its slow fallback for finding an item's end.
+    """
     items = [
         builtin(f"{at}", a="x" * filler, **(NESTED if nested else {})) for at, (filler, nested) in enumerate(shapes)
     ]

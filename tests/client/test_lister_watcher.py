@@ -148,7 +148,7 @@ async def test_watch_requests_bookmarks_a_timeout_and_no_compression(
 
 
 async def test_list_and_watch_send_the_token(server: FakeApiServer) -> None:
-    """When the client has a token, both verbs should carry it."""
+    """When the API client has a bearer token, ApiListerWatcher should send the token with both LIST and WATCH requests."""
     server.tokens = {"t1"}
     async with server.api_client(token="t1") as api:
         source = ApiListerWatcher(api, WIDGETS)
@@ -254,7 +254,9 @@ async def test_non_list_response_is_rejected(server: FakeApiServer, api: Any, bo
 async def test_item_without_a_key_is_counted_and_logged(
     server: FakeApiServer, api: Any, item: bytes, log: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an item has no usable key, it should be counted and logged by its index, the others unaffected."""
+    """When a listed item has no valid name or namespace, ApiListerWatcher should count it as `unidentifiable`, log its
+    position in the page, and return the other items.
+    """
     got = await listed(server, api, page(obj("a"), item, obj("c")))
     assert [one.key for one in got.items] == ["team-a/a", "team-a/c"]
     assert got.unidentifiable == 1
@@ -265,7 +267,9 @@ async def test_item_without_a_key_is_counted_and_logged(
 async def test_logging_of_items_without_a_key_is_capped(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a whole page has no usable keys, it should count them all and name the first few, not fill the log."""
+    """When 500 items of a page have no valid name, ApiListerWatcher should count all of them, but log only the first
+    ten and one summary line.
+    """
     got = await listed(server, api, page(*[b"null"] * 500, obj("a")))
     assert (got.unidentifiable, len(got.items)) == (500, 1)
     errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
@@ -334,7 +338,9 @@ async def test_wrongly_typed_metadata_is_tolerated(server: FakeApiServer, api: A
 
 
 async def test_oversized_item_raises_with_its_key(server: FakeApiServer, api: Any) -> None:
-    """When an item is larger than allowed, it should be an error with its key; one that just fits is an item."""
+    """When a listed object exceeds `max_object_bytes` by one byte, `list()` should raise ItemTooLargeError with the
+    object's namespace and name. An object exactly at the limit should be returned.
+    """
     source = ApiListerWatcher(api, WIDGETS, max_object_bytes=2000)
     room = 2000 - len(obj("x", spec=b'""'))
     server.faults.add(LIST, faults.Answer(200, page(obj("x", spec=b'"' + b"x" * room + b'"'))))
@@ -472,7 +478,9 @@ async def test_indented_status_keeps_its_retry_after(server: FakeApiServer, api:
 async def test_malformed_secret_event_leaks_no_values(
     server: FakeApiServer, api: Any, resource: Resource, steps: tuple[bytes], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a line of Secrets cannot be read, no value should reach an error or a log."""
+    """When a watch of Secrets receives a malformed event, the Secret's data should appear in no error message or log
+    line.
+    """
     for event in await watched(server, api, *steps, resource=resource):
         assert "hunter2" not in str(event)
     assert "hunter2" not in caplog.text
@@ -493,7 +501,9 @@ async def test_delete_is_reported_despite_an_invalid_final_state(server: FakeApi
 
 
 async def test_unicode_survives_single_byte_chunks(server: FakeApiServer, api: Any) -> None:
-    """When text comes in single bytes and holds what looks like line breaks, it should arrive as it was sent."""
+    """When a watch event arrives one byte at a time and contains multi-byte characters and Unicode line separators such
+    as U+2028, the watch should deliver the object's strings unchanged.
+    """
     text = "日本語 – ünï \u2028 \u0085 \\n"
     sent = line("ADDED", obj("a", spec=f'{{"tier":"{text}"}}'.encode()))
     (event,) = await watched(server, api, *(bytes([byte]) for byte in sent))
@@ -509,7 +519,7 @@ async def test_line_longer_than_the_http_buffer_is_delivered(server: FakeApiServ
 
 
 async def test_oversized_line_raises_with_the_object_name(server: FakeApiServer, api: Any) -> None:
-    """When a line is longer than allowed, it should be an error with the name."""
+    """When a watch event exceeds `max_object_bytes`, the watch should raise an ItemTooLargeError that names the object."""
     (error,) = await watched(
         server, api, line("ADDED", obj("big", spec=b'"' + b"x" * 2000 + b'"')), max_object_bytes=2000
     )

@@ -104,7 +104,9 @@ async def test_invalid_object_is_quarantined_only_if_it_may_match() -> None:
 
 @pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, kind=""), evolve(WIDGETS, kind="Misspelt")], ids=repr)
 async def test_events_of_another_kind_are_ignored(resource: Resource) -> None:
-    """When a watch brings another kind, it should neither add, replace nor delete an object."""
+    """When a watch of Widgets receives ADDED, MODIFIED or DELETED events for objects of kind Gadget, the informer
+    should leave its cache unchanged.
+    """
     events = [event("ADDED", widget("b")), event("ADDED", widget("c", kind="Gadget"))]
     events += [event("MODIFIED", widget("b", kind="Gadget")), event("DELETED", widget("a", kind="Gadget"))]
     async with following([widget()], events, resource) as informer:
@@ -151,7 +153,9 @@ async def test_status_without_a_kind_still_triggers_a_relist(line: bytes) -> Non
     [({"app": None}, True), ({"app": 1, "b": "c"}, True), ("app", True), ({"b": "c", "ap": 1}, False)],
 )
 async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: str, *, stays: bool) -> None:
-    """When the very label that is selected cannot be read, it should trust the server and report no deletion."""
+    """When the label selector is `app` and an update makes that label malformed (null or a number), the informer should
+    trust the server's filtering and keep the object.
+    """
     changed = widget(spec=spec)
     changed["metadata"]["labels"] = labels
     events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
@@ -209,7 +213,9 @@ MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"
 async def test_selector_used_as_a_server_query_is_not_filtered_locally(
     options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
 ) -> None:
-    """When objects lack the selected label, they should be cached if a LIST returns such objects and none has ever had it."""
+    """When a server treats the label selector `q=x` as a search query, so that a LIST returns objects without a `q`
+    label and no object has ever had that label, the informer should cache those objects instead of filtering them out.
+    """
     options = {"label_selector": "q=x"} | options
     settings = InformerOptions(initial_list="stream" if options.pop("stream", False) else "list")
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
@@ -229,8 +235,8 @@ async def test_selector_used_as_a_server_query_is_not_filtered_locally(
 async def test_selector_treated_as_a_query_is_logged_once(
     resource: Resource, cached: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When no listed object has the selected label, it should cache them and log `filter_labels=False` once, except for
-    built-in kinds.
+    """When no listed object has the label that the selector requires, the informer should cache the objects anyway and
+    log one hint about `filter_labels=False`. For a built-in kind such as Pod, it should drop the objects.
     """
     async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), page(A), times=None)

@@ -82,7 +82,9 @@ def test_from_hostname_uses_the_statefulset_ordinal(monkeypatch: pytest.MonkeyPa
 
 
 async def test_shards_filter_locally_if_the_server_does_not() -> None:
-    """When the server ignores the selector, the shards together should still see every object and every event once."""
+    """When the server ignores the `shardSelector` query parameter, ApiListerWatcher should filter on the client, so
+    that each listed object and each watch event reaches exactly one of three shards.
+    """
     seen: Counter[str] = Counter()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for number in range(30):
@@ -113,8 +115,8 @@ EVIL: list[dict[str, Any]] = [
     "first", [["uid", "resourceVersion"], ["resourceVersion", "uid"], ["uid", "name", "resourceVersion"]]
 )
 def test_fast_uid_read_never_returns_another_value(more: dict[str, Any], first: list[str]) -> None:
-    """When the UID is read without parsing the JSON, it should return `metadata.uid` or nothing, never a lookalike
-    field.
+    """When `read_uid_fast` extracts a UID from a watch event without parsing the JSON, it should return `metadata.uid`
+    or an empty string, and never another field such as `spec.uid`.
     """
 
     own = {"uid": "own", "resourceVersion": "7", "name": "n"}
@@ -139,7 +141,9 @@ OTHER = '"uid":"other","apiVersion":"v1","resourceVersion":"5"'
     ],
 )
 def test_fast_uid_read_handles_api_server_output(obj: str) -> None:
-    """When an event is written as the API server does, its uid should be read whatever other objects the object names."""
+    """When a watch event has the API server's JSON layout and also contains another object's UID, as in an Event's
+    `involvedObject`, `read_uid_fast` should return `metadata.uid`.
+    """
     line = f'{{"type":"MODIFIED","object":{obj}}}'.encode()
     assert json.loads(line)["object"]["metadata"]["uid"] == "own"
     assert read_uid_fast(b"x" + line, 1, len(line) + 1) == "own"
@@ -165,7 +169,9 @@ async def test_deletion_in_another_shard_is_not_reported() -> None:
 
 @pytest.mark.parametrize("end", [End.CLOSE, End.DROP, End.RESET])
 async def test_watch_ending_during_a_read_pause_loses_no_event(end: End) -> None:
-    """When a watch closes or breaks while reading is paused, it should still apply every change to the cache."""
+    """When a watch closes or breaks while a sharded informer has paused reading to batch events, every change to the
+    shard's objects should still reach the cache.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         made = {
             f"w{number}": server.create(WIDGETS, {"metadata": {"name": f"w{number}"}, "spec": {}})
@@ -187,7 +193,9 @@ async def test_watch_ending_during_a_read_pause_loses_no_event(end: End) -> None
 
 
 async def test_other_shards_delay_an_event_by_at_most_one_batch() -> None:
-    """When the server sends the events of all shards, it should deliver this shard's event within the batching delay."""
+    """When the server also sends events for objects of other shards, a sharded watch should deliver its own event
+    within `BUSY_DELAY`, the time for which events may be held back to form a batch.
+    """
     clock = asyncio.get_running_loop().time
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         shard = Shard(0, 2)

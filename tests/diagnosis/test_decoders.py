@@ -104,7 +104,9 @@ def errors_in(text: str) -> list[Clues]:
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_every_log_format_gives_the_same_clues(text: str, clues: Clues) -> None:
-    """When a decode error is logged bare, as klog, logfmt or JSON, it should extract the same kind, field and value."""
+    """When the same decode error is logged as plain text, klog, logfmt or JSON, the log parser should extract the same
+    Kubernetes kind, field path and invalid value.
+    """
     assert {name: errors_in(form(text)) for name, form in FORMS.items()} == {name: [clues] for name in FORMS}
 
 
@@ -116,7 +118,9 @@ def test_every_pattern_has_an_example() -> None:
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_wrapped_or_truncated_line_gives_no_wrong_clues(text: str, clues: Clues) -> None:
-    """When a line is wrapped or truncated, it should extract the same value and field path, or a part of them."""
+    """When a terminal has wrapped a logged decode error, the log parser should extract the same invalid value and field
+    path. From a truncated line it may extract less, but nothing wrong.
+    """
     line = FORMS["klog"](text)
     for width, frame in ((61, "{}\n"), (80, "{}\n"), (70, "│ {:70} │\n")):
         assert errors_in("".join(frame.format(line[n : n + width]) for n in range(0, len(line), width))) == [clues]
@@ -131,7 +135,9 @@ def test_wrapped_or_truncated_line_gives_no_wrong_clues(text: str, clues: Clues)
 
 
 def test_repeated_errors_are_reported_once() -> None:
-    """When a log repeats errors, some truncated, among other lines, it should report each once with its own kind."""
+    """When a log repeats two decode errors among unrelated lines, sometimes truncated, the log parser should return
+    each error once, and not attribute it to a Kubernetes kind from a neighbouring line.
+    """
     first, second = LIST + 'time: invalid duration "soon"', "unable to parse quantity's suffix"
     lines = ["failed to list *v1.Pod: forbidden", first[:-3], first, 'Warning: unknown field "spec.a"', "a line"]
     log = "".join(f"E0131 12:00:{n % 60:02}.{n} 1 a.go:{n}] {line}\n" for n, line in enumerate([*lines, second] * 50))
@@ -152,7 +158,9 @@ def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) 
 
 
 def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
-    """When two errors differ only in a value that is a time of day, both should count."""
+    """When two decode errors differ only in an invalid value that looks like a log timestamp, such as `00:10:00.0` and
+    `00:20:00.0`, the log parser should return both errors.
+    """
     values = ["00:10:00.0", "00:20:00.0"]
     log = "".join(f'time: invalid duration "{value}"\n' for value in values)
     assert [clues.value for clues in errors_in(log)] == values
@@ -175,7 +183,9 @@ def test_oversized_log_is_read_in_bounded_memory() -> None:
 
 
 def test_arbitrary_bytes_give_printable_clues() -> None:
-    """When pieces of errors are mixed with any bytes, it should not raise, and describe what it has read in printable text."""
+    """When a log mixes fragments of decode errors with invalid UTF-8 and terminal escape sequences, `Log.read` should
+    not raise, and should describe each error that it finds in printable ASCII.
+    """
     chance = random.Random(1)
     pieces = [piece.encode() for text, _ in ERRORS for piece in (text, *text.split(" "))]
     pieces += [b"\\", b'"', b"\n", b"\xff", b"\x1b[2J", b"\\ud800", b"(", b"["] * 20

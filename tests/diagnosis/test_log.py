@@ -118,7 +118,9 @@ def plain(line: str) -> str:
 
 
 def test_prefixes_wrapping_and_adjacent_lines_do_not_change_the_clues() -> None:
-    """When an error is prefixed, wrapped and surrounded by lines about another kind, it should be parsed the same way."""
+    """When a decode error gets a log prefix, is wrapped, and is surrounded by lines about another Kubernetes kind, the
+    log parser should extract the same information as from the error alone.
+    """
     changed = [log for error, log in logs(random.Random(1)) if meaning(log) != meaning(error)]
     assert not changed, f"{len(changed)} of {EXAMPLES}, such as:\n{min(changed, key=len)}"
 
@@ -126,7 +128,9 @@ def test_prefixes_wrapping_and_adjacent_lines_do_not_change_the_clues() -> None:
 @pytest.mark.parametrize("prefix", PREFIXES)
 @pytest.mark.parametrize("width", [70, 1000])
 def test_two_errors_keep_their_kinds(prefix: str, width: int) -> None:
-    """When errors about two kinds follow each other and a refused connection, each should have the kind of its own line."""
+    """When a log has consecutive decode errors for HelmRepository and Shop among unrelated lines, the log parser should
+    attribute each error to the kind named on the error's own line.
+    """
     second = "an error occurred, and the cache is not ready: failed to list *v1.Shop: unable to parse quantity's suffix"
     lines = [
         NEIGHBOURS[0],
@@ -148,6 +152,8 @@ def test_kind_before_the_decode_error_wins() -> None:
 @pytest.mark.parametrize("escaped", [r"\ud83d\ude00", r"\U0001f600", r"\u{1f600}", r"\xf0\x9f\x98\x80", "\U0001f600"])
 @pytest.mark.parametrize("form", FORMS)
 def test_escaped_emoji_is_decoded(escaped: str, form: str) -> None:
-    """When JSON, Go or Rust has escaped a character beyond 16 bits, the value should have that character."""
+    """When the invalid value in a logged decode error contains an emoji in JSON, Go or Rust escape syntax, the log
+    parser should return the value with the emoji unescaped.
+    """
     (clues,) = errors_in(FORMS[form](rf'time: invalid duration "\xc3\xa9{escaped}"'))
     assert clues.value == "é\U0001f600"

@@ -74,7 +74,9 @@ async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
 
 @pytest.mark.parametrize("why", ["period", "long period", "asked", "lost event"])
 async def test_informer_is_failing_until_an_overdue_relist_succeeds(why: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a relist is due and fails, it should retry and report `failing` until one succeeds, even if watches work."""
+    """When a periodic, requested or necessary relist fails, the informer should keep retrying and report its health as
+    `failing` until a list succeeds, even if watches still deliver events.
+    """
     server = LaggingServer(WIDGETS, bookmark_period=5)
     server.create("a")
     period = {"period": 15.0, "long period": 3600.0}.get(why)
@@ -121,7 +123,9 @@ async def test_overdue_relist_is_retried_soon_after_an_outage() -> None:
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"]) -> None:
-    """When lists fail and watches only repeat one version, it should call `on_unhealthy`."""
+    """When relists fail and the watch delivers only bookmarks with an unchanged resourceVersion, the informer should
+    call `on_unhealthy`, because its cache may be stale.
+    """
     server, reports = LaggingServer(WIDGETS, bookmark_period=5), list[Health]()
     server.create("a")
     options = InformerOptions(initial_list=initial_list, relist_period=60, on_unhealthy=reports.append)
@@ -133,7 +137,9 @@ async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"])
 
 
 async def test_log_points_to_scan(caplog: pytest.LogCaptureFixture) -> None:
-    """When the server says that it cannot read its storage, and not only that it starts, the log should name `scan`."""
+    """When a list fails because the API server cannot decrypt or convert a stored object, the log should suggest the
+    `informer scan` command. A plain "storage is (re)initializing" error should not get that advice.
+    """
     starting = "storage is (re)initializing"
     unreadable = f'{starting}: failed to list: unable to transform key "/registry/example.test/widgets/a/b"'
     server = LaggingServer(WIDGETS)

@@ -30,7 +30,9 @@ HOUR = 3600
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_relist_admits_an_object_after_a_transient_decode_error(initial_list) -> None:
-    """When `decode` has failed once for a valid object, the next list should admit the unchanged object."""
+    """When a valid object was quarantined because the caller's `decode` function raised once, the next relist should
+    move the object into the cache, although the object has not changed.
+    """
     errors = [OSError("the lookup failed")]
 
     def decode(one: KubeObject) -> KubeObject:
@@ -48,7 +50,9 @@ async def test_relist_admits_an_object_after_a_transient_decode_error(initial_li
 
 @pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, sensitive=True)], ids=["plain", "sensitive"])
 async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.LogCaptureFixture) -> None:
-    """When a relist finds the same problems again, it should cause no log line, handler call or notification."""
+    """When a relist finds a quarantined object with the same validation errors as before, the informer should not log
+    the object again or notify handlers and quarantine subscribers again.
+    """
     fake, seen, notified = source("good", resource=resource), Replay(), []
     fake.create("bad", {"timeout": "1"})
     wrapper = DegradedListerWatcher(fake, checks=[TIMEOUT_CHECK])
@@ -64,7 +68,9 @@ async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.
 
 
 async def test_changed_problems_of_an_unchanged_object_reach_handlers() -> None:
-    """When a relist finds different problems in an unchanged object, it should call `on_quarantined` again."""
+    """When a relist finds different validation errors in an unchanged object, the informer should call the
+    `on_quarantined` handler again with the new errors.
+    """
     keys, summaries = {"default/a"}, []
     fake = source()
     fake.create("a", {"timeout": "1"})
@@ -79,8 +85,8 @@ async def test_changed_problems_of_an_unchanged_object_reach_handlers() -> None:
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
 async def test_source_that_returns_dicts_raises_type_error(item: object) -> None:
-    """When a source lists or yields dicts, DegradedListerWatcher should raise a TypeError that names KubeObject and
-    ListWatch.
+    """When a custom ListerWatcher returns plain dicts from a list or watch, the DegradedListerWatcher that wraps it
+    should raise a TypeError that points to the KubeObject and ListWatch classes.
     """
     wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
     with pytest.raises(TypeError, match=r"dict, which.*ListWatch.*KubeObject"):
@@ -140,7 +146,9 @@ class SlowSource:
 async def test_overdue_source_call_is_logged_once_and_not_cancelled(
     step: str, calls: int, text: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a call of a source takes an hour, there should be one warning that names it, and it should not be cancelled."""
+    """When `list()` or `watch()` of a custom ListerWatcher hangs for an hour, the informer should log one warning that
+    names the method, and keep waiting instead of cancelling the call.
+    """
     slow = SlowSource(**{step: HOUR})
     async with SharedInformer(slow) as informer:
         await asyncio.sleep(HOUR - 1)
@@ -189,14 +197,18 @@ async def test_slow_calls_within_their_timeouts_are_not_logged(caplog: pytest.Lo
     ],
 )
 async def test_wrong_return_type_of_a_check_is_explained(result: object, text: str) -> None:
-    """When a check returns anything but a collection of problems, the message should say what it has to return."""
+    """When a custom validation check returns None, True, a string or a single Problem, the object's quarantine entry
+    should explain that a check must return a list of problems.
+    """
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: result]).list(ListOptions())).items
     assert text in item.entry.summary
     assert item.entry.summary.endswith("a check returns a list of its problems, or [] for a valid object")
 
 
 async def test_type_error_in_a_check_is_not_blamed_on_its_return_value() -> None:
-    """When a check raises a TypeError of its own, the message should not blame its return value."""
+    """When the code inside a custom validation check raises TypeError, the object's quarantine entry should show that
+    error, without the hint that a check must return a list.
+    """
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: list(None)]).list(ListOptions())).items
     assert "is not iterable" in item.entry.summary
     assert "a check returns" not in item.entry.summary
@@ -211,7 +223,9 @@ async def cache_with_failing_index() -> tuple[Bench, Lister[KubeObject]]:
 
 
 async def test_failing_index_function_makes_only_its_index_incomplete() -> None:
-    """When an index function raised for an object, it should fail only reads of that index with `require_complete`."""
+    """When an index function has raised for an object, `by_index(..., require_complete=True)` should raise
+    IncompleteError for that index. Other indexes, and reads without `require_complete`, should still work.
+    """
     bench, lister = await cache_with_failing_index()
     bench.cache.add_index("name", lambda one: [one.name])
     for _ in range(2):

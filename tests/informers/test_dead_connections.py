@@ -114,7 +114,9 @@ async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
 
 
 async def test_watch_with_bookmarks_or_in_memory_is_not_reopened(server: FakeApiServer) -> None:
-    """When bookmarks arrive, or the source is in memory, it should not reopen the watch early."""
+    """When a watch receives bookmarks, or comes from an in-memory FakeListerWatcher, the informer should not suspect a
+    dead connection and reopen the watch before its timeout.
+    """
     server.watch_rules.bookmark_period = 60
     in_memory = FakeListerWatcher(WIDGETS)
     async with synced_informer(server.url), SharedInformer(in_memory):
@@ -161,7 +163,9 @@ async def test_reopening_idle_watches_adds_no_relists_under_compaction(
 async def test_dead_connection_is_replaced_within_75_seconds(
     server: FakeApiServer, bookmarks: float | None, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a connection dies at any moment of a watch, a change should arrive within 75 s, without an error or a list."""
+    """When a watch's connection silently stops delivering data, the informer should still see the next change within 75
+    s, without logging an error or relisting.
+    """
     server.watch_rules.bookmark_period = bookmarks
     async with synced_informer(server.url) as informer:
         for number in range(FAULT_EXAMPLES):
@@ -282,7 +286,9 @@ async def test_watch_moves_away_from_a_stale_api_server(
 async def test_server_without_an_optional_kind_causes_no_deletions(
     server: FakeApiServer, initial_list: Any, relist: bool
 ) -> None:
-    """When requests reach only an API server that lacks an optional kind for minutes, it should report no deletions."""
+    """When a load balancer spends minutes routing to an API server that does not serve the kind of an `optional=True`
+    informer, the informer should keep its cached objects and call no delete handler.
+    """
     deleted: list[KubeObject] = []
     async with (
         FakeApiServer([CLUSTERS]) as older,
@@ -304,7 +310,9 @@ async def test_server_without_an_optional_kind_causes_no_deletions(
 
 
 async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiServer) -> None:
-    """When the first of two API servers lacks an optional kind, it should find the kind on the second."""
+    """When only the second of two load-balanced API servers serves the kind of an `optional=True` informer, the
+    informer should reach that server and cache its objects.
+    """
     async with (
         FakeApiServer([CLUSTERS]) as older,
         balancer(port_of(older), port_of(server)) as front,
@@ -320,8 +328,8 @@ async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiSe
 
 @pytest.mark.parametrize("group", ["example.test", "gateway.networking.k8s.io"])
 async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -> None:
-    """When a CRD is deleted and the delete events are missed, it should empty the cache at once, without adding a rule
-    to the generated Role.
+    """When the CRD of an `optional=True` informer is deleted and the watch misses the DELETED events, the informer
+    should empty its cache at once, without requiring an additional RBAC rule.
     """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -351,7 +359,9 @@ async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -
 async def test_unconfirmed_uninstall_empties_the_cache_after_ten_minutes(
     group: str, plural: str, answer: faults.Fault
 ) -> None:
-    """When it cannot confirm that a kind is gone from all API servers, it should empty the cache after ten minutes."""
+    """When the kind of an `optional=True` informer is no longer served but its removal cannot be confirmed (for
+    example, reading the CRD is forbidden), the informer should empty its cache only after ten minutes.
+    """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(routes, {"metadata": {"name": "r"}})

@@ -138,8 +138,8 @@ def describe_change(change: tuple) -> str:
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_validity_transitions_reach_handlers_cache_and_health(row, by: str, mode):
-    """When a watch or relist finds that an object became valid, invalid or deleted, it should call handlers as `TABLE`
-    specifies, and keep the cache, quarantine and health consistent.
+    """When a watch or relist finds that an object became valid, became invalid or was deleted, the informer should call
+    the handlers listed for that transition in `TABLE`, and its cache, quarantine and health should agree.
     """
     before, known, event, expected, end = row
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
@@ -238,7 +238,9 @@ def broken(obj: KubeObject) -> object:
 async def test_readiness_fails_while_all_objects_are_quarantined(
     caplog: pytest.LogCaptureFixture, judges: dict[str, Any], culprit: str
 ) -> None:
-    """When a decoder or check rejects all of several objects, it should name it and fail readiness until one is valid."""
+    """When a `decode` function or a validation check rejects all of several objects, the readiness probe should return
+    503 and name that function or check, until at least one object is valid.
+    """
     fake = FakeListerWatcher(WIDGETS)
     fake.create("a", {})
     async with SharedInformer(DegradedListerWatcher(fake, **judges)) as informer:
@@ -260,7 +262,9 @@ async def test_readiness_fails_while_all_objects_are_quarantined(
 
 
 async def test_check_of_a_field_that_no_object_has_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
-    """When a check names a field that no object has, not even as null, it should log one hint about the spelling."""
+    """When a validation check names a field that no object has, such as the typo `spec.refrsh`, the informer should log
+    one hint to check the spelling. A field that is present but null should get no hint.
+    """
     fake = FakeListerWatcher(WIDGETS)
     fake.create("a", {"refresh": "1m", "limits": {"x": "1"}, "old": None})
     fake.create("b", {"refesh": ["refesh"]})

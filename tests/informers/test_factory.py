@@ -134,7 +134,9 @@ async def test_conflicting_decode_or_checks_raise_value_error(client, first: dic
 
 
 async def test_equal_checks_share_one_informer(client):
-    """When an informer is requested again with equal checks, it should return the same informer."""
+    """When `factory.informer()` is called twice with separately built but equal validation checks, such as
+    `checks.duration("spec.timeout")`, it should return the same informer.
+    """
     async with InformerFactory(client) as factory:
         one = factory.informer(WIDGETS, checks=[checks.duration("spec.timeout")])
         assert factory.informer(WIDGETS, checks=iter([checks.duration("spec.timeout")])) is one
@@ -172,8 +174,8 @@ async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiSer
     ],
 )
 async def test_selects_reports_whether_an_object_is_in_scope(client, scope: dict, selected: bool | None):
-    """When `selects` gets a dict, client model or KubeObject, it should return whether the informer watches that
-    object, or None if it cannot tell.
+    """When `informer.selects(obj)` gets a dict, a V1Pod or a KubeObject, it should return whether the object matches
+    the informer's namespace, selectors and shard, or None if that cannot be decided locally.
     """
     written = {"metadata": {"name": "a", "namespace": "team-a", "uid": UID, "labels": {"app": "web"}}}
     model = V1Pod(metadata=V1ObjectMeta(name="a", namespace="team-a", uid=UID, labels={"app": "web"}))
@@ -190,7 +192,9 @@ async def test_selects_reports_whether_an_object_is_in_scope(client, scope: dict
 
 
 async def test_factory_rejects_use_before_start_and_after_stop(client):
-    """When an informer is requested from a factory that is not running, or either is started twice, it should raise."""
+    """When `factory.informer()` is called before the factory starts or after it stops, it should raise RuntimeError.
+    Starting the factory or one of its informers a second time should raise RuntimeError too.
+    """
     factory = InformerFactory(client)
     with pytest.raises(RuntimeError, match="the factory has not been started"):
         factory.informer(WIDGETS)
@@ -332,7 +336,9 @@ async def test_exceeding_max_bad_prevents_the_sync(server: FakeApiServer, client
 
 
 async def test_wrap_is_applied_before_validation(server: FakeApiServer, client):
-    """When `wrap` is given, it should pass it each informer's ApiListerWatcher and validate the wrapper's objects."""
+    """When InformerFactory gets a `wrap` function, it should call the function once with each informer's
+    ApiListerWatcher, and validate the objects of the ListerWatcher that the function returns.
+    """
     server.create(WIDGETS, widget("a", timeout="1"))
     wrapped = []
 
@@ -522,8 +528,8 @@ async def handle_a_failure_of_a_task_group() -> None:
 
 @pytest.mark.parametrize("moment", ["before", "inside"])
 async def test_handled_task_group_failure_does_not_stop_the_factory(moment: str) -> None:
-    """When the caller has handled a TaskGroup failure, which older Pythons count as a cancellation, it should keep
-    running.
+    """When the calling task has caught an error from an `asyncio.TaskGroup`, which leaves the task marked as cancelling
+    on older Pythons, InformerFactory should keep its informers running.
     """
 
     async def program() -> None:

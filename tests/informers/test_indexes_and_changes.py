@@ -160,7 +160,9 @@ async def test_second_concurrent_reader_of_an_iterator_is_rejected():
 
 
 async def test_backlog_of_a_slow_reader_is_merged_by_key():
-    """When a reader of `changes()` is slow, it should merge the backlog by key and still deliver the latest state."""
+    """When a consumer of `informer.changes()` falls more than `max_backlog` events behind, the informer should merge
+    the queued updates of each object and still deliver the object's latest state.
+    """
     fake = source("a")
     replay = Replay()
     async with SharedInformer(fake, options=InformerOptions(max_backlog=3)) as informer:

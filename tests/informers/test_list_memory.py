@@ -94,7 +94,9 @@ class Subclass(ApiListerWatcher):
 
 @pytest.mark.parametrize("subclass", [False, True])
 async def test_wrappers_get_whole_pages(subclass: bool) -> None:
-    """When a proxy or subclass filters the pages of `list()`, it should let no item bypass that filter."""
+    """When a wrapper or subclass of ApiListerWatcher removes items from the pages that `list()` returns, the informer
+    should cache only the remaining items.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for name in "ab":
             server.create(WIDGETS, {"metadata": {"name": name}})
@@ -117,7 +119,9 @@ async def test_truncated_list_response_adds_nothing_to_the_cache() -> None:
 
 
 async def test_error_of_on_item_propagates_unchanged(api: ApiClient) -> None:
-    """When `on_item` raises TimeoutError, it should propagate that error instead of reporting a connection failure."""
+    """When the `on_item` callback of `ApiListerWatcher.list()` raises TimeoutError, `list()` should propagate that
+    error instead of reporting a connection failure.
+    """
 
     def fail(_: object) -> None:
         raise TimeoutError("mine")

@@ -56,7 +56,9 @@ async def delays(options, errors, verb="list"):
     ids=["1", "2.5", "10", "default", "60"],
 )
 async def test_delay_doubles_up_to_max_backoff(jitter, options, expected, verb):
-    """When requests keep failing, it should double the delay up to max_backoff, and the rate limit should add none."""
+    """When lists or watches keep failing, the informer should double its retry delay from 0.8 s up to `max_backoff`,
+    and its request rate limit should not lengthen those delays.
+    """
     jitter(0.0)
     assert await delays(options, [UNAVAILABLE] * len(expected), verb) == pytest.approx(expected)
 
@@ -76,7 +78,9 @@ async def test_retry_after_overrides_max_backoff(jitter):
 
 @pytest.mark.parametrize(("max_backoff", "period"), [(1, 1), (5, 5), (6, 6), (30, 6), (60, 6)])
 async def test_max_backoff_caps_the_rate_limit_interval(max_backoff, period):
-    """When requests follow each other without a failure, it should send one every 6 s, or every max_backoff if less."""
+    """When `relist()` is called over and over and every request succeeds, the informer should limit itself to one
+    request every 6 s, or every `max_backoff` seconds if that is shorter.
+    """
     source = FakeListerWatcher(WIDGETS)
     async with SharedInformer(source, options=InformerOptions(max_backoff=max_backoff)) as informer:
         for _ in range(10):
@@ -93,7 +97,9 @@ def test_invalid_max_backoff_raises_value_error(wrong):
 
 
 def test_older_pickle_gets_the_default_max_backoff():
-    """When options were pickled without max_backoff, they should have its default, and no other unknown attribute."""
+    """When InformerOptions pickled by a release without `max_backoff` are loaded, `max_backoff` should have its default
+    value, and reading an unknown attribute should still raise AttributeError.
+    """
     loaded = pickle.loads(RELEASED_PICKLE)
     assert loaded == evolve(loaded) == pickle.loads(pickle.dumps(loaded)) == InformerOptions(name="shop")
     with pytest.raises(AttributeError, match="'InformerOptions' object has no attribute 'backoff'"):

@@ -66,7 +66,9 @@ async def test_namespace_pattern_is_rejected(pattern: str) -> None:
 
 
 async def test_sources_reject_wrong_argument_types_like_the_factory() -> None:
-    """When a source is constructed directly with a wrong argument type, it should raise the factory's TypeError."""
+    """When ApiListerWatcher gets a string instead of a Resource, or DegradedListerWatcher gets one check instead of a
+    list, the constructor should raise a TypeError that shows the correct call.
+    """
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         with pytest.raises(TypeError, match=r"Resource.parse\("):
             ApiListerWatcher(api, "pods.v1")  # type: ignore[arg-type]  # the mistake

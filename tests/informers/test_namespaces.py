@@ -195,7 +195,9 @@ async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
 
 
 async def test_merged_changes_are_counted(server: FakeApiServer) -> None:
-    """When a handler is behind, its merged changes should be counted, also after the first namespace was removed."""
+    """When a multi-namespace informer merges queued updates for a slow consumer, it should count them in
+    `informer_merged_changes_total`, even after its first namespace was removed.
+    """
     registry = CollectorRegistry()
     options = InformerOptions(max_backlog=3, registry=registry)
     async with server.api_client() as client, InformerFactory(client, options=options) as factory:
@@ -261,7 +263,9 @@ async def test_reads_in_other_threads_survive_concurrent_additions(
 
 
 async def test_wait_in_one_namespace_ignores_the_others(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a wait names a namespace or a key, it should depend only on that namespace's watch."""
+    """When `wait_for_version` gets `namespace="a"`, or `wait_until` gets an object in namespace `a`, a multi-namespace
+    informer should wait only for the watch of that namespace.
+    """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
     await server.wait_until(lambda: server.open_watches() == 2)
@@ -600,7 +604,9 @@ def test_handlers_converge_after_any_sequence_of_namespace_changes(steps: list[t
 
 
 async def test_health_is_reported_per_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When one namespace fails, it should show in the health of that one, and of no other."""
+    """When one of an informer's namespaces is forbidden, `health.namespaces` should report that namespace as `failing`
+    and the others as `live`.
+    """
     forbid(server, "b")
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.add_namespace("c")  # before the informer's task has run
@@ -629,7 +635,9 @@ async def test_wait_for_version_fails_when_its_namespace_is_removed(factory: Inf
 async def test_invalid_objects_count_across_namespaces(
     server: FakeApiServer, factory: InformerFactory, invalid: str, valid: str, state: str
 ) -> None:
-    """When namespaces have only invalid objects, it should report the health of a cluster-wide informer."""
+    """When invalid objects are spread over the namespaces of a multi-namespace informer, its health should match a
+    cluster-wide informer's: `failing` if all objects are invalid, and `live` if any namespace has a valid object.
+    """
     for namespace in "abc":
         server.delete(WIDGETS, f"{namespace}1", namespace=namespace)
     for number, namespace in enumerate(invalid + valid):
@@ -642,7 +650,9 @@ async def test_invalid_objects_count_across_namespaces(
 
 
 async def test_invalid_objects_are_not_blamed_on_a_past_outage(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When all objects become invalid after an outage has ended, it should give them as the reason."""
+    """When all objects become invalid after an API server outage has ended, the readiness probe should report the
+    invalid objects as the cause, instead of the old outage.
+    """
     server.faults.add(match("list"), faults.status_answer(500, "", "outage"))
     informer = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK])
     await informer.wait_for_sync(timeout=60)
@@ -653,7 +663,9 @@ async def test_invalid_objects_are_not_blamed_on_a_past_outage(server: FakeApiSe
 
 
 async def test_wait_until_rejects_another_namespace(factory: InformerFactory) -> None:
-    """When the key is outside the informer's only namespace, it should raise instead of reporting a deletion."""
+    """When an informer watches only namespace `a` and `wait_until` is called for `b/b1`, the call should raise
+    NotFollowedError instead of treating the object as deleted.
+    """
     with pytest.raises(NotFollowedError, match="does not follow 'b'"):
         await factory.informer(WIDGETS, namespace="a").wait_until("b/b1", lambda obj: obj is None)
 
@@ -665,7 +677,9 @@ async def test_wait_until_rejects_another_namespace(factory: InformerFactory) ->
 async def test_a_scale_is_not_rejected_for_its_labels(
     server: FakeApiServer, factory: InformerFactory, namespace: Any, labels: str, expected: bool | None
 ) -> None:
-    """When `selects` is given a Scale, which has no labels, it should leave only the label selector undecided."""
+    """When `informer.selects()` is asked whether the informer watches the object behind a Scale subresource, it should
+    compare the namespace, but return None (unknown) for a label selector, because a Scale carries no labels.
+    """
     server.patch(WIDGETS, "a1", {"metadata": {"labels": {"x": "y"}}}, namespace="a")
     informer = factory.informer(WIDGETS, namespace=namespace, label_selector=labels)
     await informer.wait_for_sync(timeout=10)
@@ -673,7 +687,9 @@ async def test_a_scale_is_not_rejected_for_its_labels(
 
 
 async def test_none_means_no_selector(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When the selectors are None, it should select the objects of all namespaces."""
+    """When `label_selector` and `field_selector` are None, InformerFactory and ApiListerWatcher should behave as if
+    those arguments were omitted, and filter nothing.
+    """
     assert factory.informer(WIDGETS, label_selector=None, field_selector=None) is factory.informer(WIDGETS)
     async with server.api_client() as api:
         source = ApiListerWatcher(api, WIDGETS, label_selector=None, field_selector=None)

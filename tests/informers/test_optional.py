@@ -41,7 +41,9 @@ async def factory(server: FakeApiServer) -> AsyncIterator[InformerFactory]:
 async def test_optional_kind_is_watched_while_installed_and_empty_otherwise(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, initial_list: Any, namespace: Any
 ) -> None:
-    """When a kind is installed and uninstalled, it should notice within a minute, and stay ready and empty without it."""
+    """When the CRD of an `optional=True` informer is installed or uninstalled, the informer should notice within a
+    minute. While the CRD is absent, the informer should be ready and have an empty cache.
+    """
     registry, replay = CollectorRegistry(), Replay()
     options = InformerOptions(registry=registry, initial_list=initial_list)
     labels = {"resource": str(WIDGETS), "informer": "ns=a"}
@@ -67,7 +69,9 @@ async def test_optional_kind_is_watched_while_installed_and_empty_otherwise(
 async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
     server: FakeApiServer, factory: InformerFactory, trouble: str
 ) -> None:
-    """When a list gets a 403, or a 404 that cannot be confirmed, it should report `failing` rather than not installed."""
+    """When the list of an `optional=True` informer gets a 403, or a 404 that may come from a proxy or a starting API
+    server, the informer should report `failing` instead of concluding that the CRD is not installed.
+    """
     match trouble:
         case "forbidden":
             server.faults.add(match("list"), faults.status_answer(403, "Forbidden", "no"), times=None)
@@ -126,7 +130,9 @@ async def test_wrong_scope_fails_the_sync_with_a_hint(factory: InformerFactory) 
 
 
 async def test_wrong_scope_is_noticed_after_installation(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a kind is installed later as cluster-scoped, it should be failing until the kind is uninstalled."""
+    """When an `optional=True` informer watches one namespace and its CRD is later installed as cluster-scoped, the
+    informer should report `failing` with that reason until the CRD is uninstalled.
+    """
     informer = factory.informer(WIDGETS, namespace="a", optional=True)
     await informer.wait_for_sync()
     server.add_resource(evolve(WIDGETS, namespaced=False))

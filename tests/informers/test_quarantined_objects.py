@@ -18,7 +18,9 @@ OBJECT = {"metadata": {"name": "x", "namespace": "a"}}
 
 @pytest.mark.parametrize("was_bad", [False, True])
 async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> None:
-    """When the known-bad keys change before a list whose items are discarded, it should not change the quarantine."""
+    """When the reflector sends a LIST only to check the server's resourceVersion, it should not quarantine or release
+    the returned object, even if the object was added to or removed from `checks.known_bad` in the meantime.
+    """
     keys = {"a/x"} if was_bad else set()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(WIDGETS, OBJECT)
@@ -31,7 +33,9 @@ async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> Non
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])
 async def test_deleting_a_never_valid_object_triggers_a_singleton(how: str) -> None:
-    """When an object that was never valid leaves the cache, it should trigger a singleton but no user's handler."""
+    """When an object that was always invalid is deleted, or its namespace is no longer watched, the informer should
+    trigger a singleton (a reconciler that is not tied to one object), but send no delete event to ordinary handlers.
+    """
     counts, changes = [], []
 
     async def count(_context) -> None:
@@ -60,7 +64,9 @@ async def test_deleting_a_never_valid_object_triggers_a_singleton(how: str) -> N
 
 
 async def test_deleting_a_never_valid_budget_resumes_predictions() -> None:
-    """When a PDB that was never valid is deleted, it should make predictions for its namespace again."""
+    """When a PDB that was always invalid is deleted, `BudgetIndex.verdict()`, which predicts whether a pod can be
+    evicted, should change from "unknown" to "allowed" for a pod in that namespace.
+    """
     pod = {"metadata": {"name": "p", "namespace": "a", "uid": "1", "labels": {}}, "status": {"phase": "Running"}}
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)
     async with FakeApiServer([BUDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:

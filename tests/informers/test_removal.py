@@ -55,7 +55,9 @@ async def factory(server: FakeApiServer, registry: CollectorRegistry) -> AsyncIt
 
 @EVERY_KIND
 async def test_removal_stops_only_that_informer(server, factory, registry, options) -> None:
-    """When an informer is removed, its requests, handler calls and series should end, and the others go on."""
+    """When `factory.remove_informer()` is called, that informer should stop sending requests, calling handlers and
+    exporting metrics, while the factory's other informers keep running.
+    """
     widgets, pods, changes = factory.informer(WIDGETS, **options), factory.informer(PODS), []
     await widgets.add_handler(on_change=changes.append).wait_for_sync(timeout=5)
     assert b"widgets" in generate_latest(registry)
@@ -95,7 +97,9 @@ async def test_a_removed_informer_never_looks_empty(factory, options) -> None:
 
 @EVERY_KIND
 async def test_pending_waits_fail(factory, options) -> None:
-    """When an informer is removed while callers wait for it, each should get an error and not a false result."""
+    """When an informer is removed from its factory, pending calls of `wait_until`, `wait_for_version` and `relist`
+    should raise InformerError.
+    """
     widgets = factory.informer(WIDGETS, **options)
     await widgets.wait_for_sync(timeout=5)
     calls = [widgets.wait_until("shop/a", lambda one: one is None), widgets.wait_for_version("999", timeout=60)]
@@ -175,7 +179,10 @@ async def test_removal_rejects_a_resource_or_a_foreign_informer(factory) -> None
 
 
 async def test_informer_used_by_a_controller_cannot_be_removed(server: FakeApiServer) -> None:
-    """When a controller or a singleton uses an informer, it should reject the removal and keep reconciling."""
+    """When a controller or a singleton (a reconciler that is not tied to one object) uses an informer,
+    `factory.remove_informer()` should raise a RuntimeError that names that controller or singleton, and reconciles
+    should continue.
+    """
     calls = Calls()
 
     async def report(_context: object) -> None:

@@ -483,7 +483,9 @@ def test_defaults_use_a_list_without_resync_or_metrics():
 
 
 async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
-    """When one event arrives after the tasks' time slices have expired, it should need no extra event loop iterations."""
+    """When the informer's tasks have used up the time that they may run before yielding to the event loop, a single
+    event should still reach its handler in the usual number of loop iterations.
+    """
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()
 
@@ -513,7 +515,9 @@ async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pyt
 
 
 def test_informer_reports_the_current_shard_and_resource_of_its_source():
-    """When a source learns its shard or resource after the informer was created, the informer should report them."""
+    """When the `shard` or `resource` attribute of a ListerWatcher changes after the informer was created,
+    `informer.shard` and `informer.resource` should return the new values.
+    """
     described = SimpleNamespace(resource=WIDGETS, shard=None)
     informer = SharedInformer(described)
     described.shard = Shard(0, 2)

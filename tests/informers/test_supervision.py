@@ -271,7 +271,9 @@ async def test_cancelling_all_tasks_logs_no_reminder_failure(caplog: pytest.LogC
 
 
 async def test_shutdown_of_a_handler_thread_fails_the_informer():
-    """When the thread of a handler takes no more calls, the informer should fail, since that handler would miss changes."""
+    """When the executor that runs a threaded handler has been shut down, the informer should stop with an error at the
+    next event, because the handler would otherwise miss changes.
+    """
     harness = Harness(in_thread=True)
     async with expect_failure(harness.informer) as error:
         thread = harness.informer._handlers.registered[0]._thread

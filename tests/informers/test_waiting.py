@@ -47,7 +47,9 @@ async def test_sync_timeout_reports_the_last_error():
 
 @pytest.mark.parametrize("status", [400, 401, 403, 405, 422])
 async def test_three_permanent_errors_fail_the_wait_early(status: int):
-    """When three consecutive lists get a permanent 4xx during one wait, it should raise SyncError before the timeout."""
+    """When three consecutive lists get a 400, 401, 403, 405 or 422 during `wait_for_sync`, the call should raise
+    SyncError without waiting for its timeout.
+    """
     fake = source("a")
     rejection = ApiError("no", status=status)
     fake.fail_lists(*[rejection] * 9)
@@ -127,7 +129,9 @@ async def test_waiting_on_an_unstarted_informer_raises(wait):
 
 
 async def test_wait_for_version_returns_after_a_list_event_or_bookmark():
-    """When a version is awaited, it should return as soon as the store has it, by event, list or bookmark."""
+    """When a list, watch event or bookmark brings the cache up to the requested resourceVersion or beyond,
+    `wait_for_version` should return.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer:
         waiting = asyncio.create_task(informer.wait_for_version(fake.cluster.resource_version, timeout=10))

@@ -68,7 +68,9 @@ async def ask_borrowed(client):
     ],
 )
 async def test_headers_match_the_official_client(server, path, monkeypatch, settings, headers):
-    """When the client has credentials and headers, it should send those that the client sends, and no others."""
+    """When `Borrowed` sends an asyncio request with the settings of an official blocking ApiClient, it should send the
+    same credentials and headers as that client, and none from KUBECONFIG or `.netrc`.
+    """
     monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
     path.with_name(".netrc").write_text("default login a password b")
     client = official_client(server.url.replace("//", "//ignored:ignored@"), **settings)
@@ -92,7 +94,9 @@ async def test_headers_match_the_official_client(server, path, monkeypatch, sett
     ],
 )
 async def test_impersonation_headers_match_the_official_client(server, headers):
-    """When a header is set in several spellings, or is no plain ASCII string, it should send what the client sends."""
+    """When an official ApiClient has both `Impersonate-User` and `impersonate-user`, or an enum or non-ASCII header
+    value, its asyncio adapter `Borrowed` should send the same values as the client itself.
+    """
     client = official_client(server.url)
     client.default_headers |= headers
     assert await ask_official(client)
@@ -104,7 +108,9 @@ async def test_impersonation_headers_match_the_official_client(server, headers):
 
 @pytest.mark.parametrize("user", ["s3cret-ö", "s3cret-李", b"s3cret-\xf6"])
 async def test_non_utf8_header_fails_the_request(server, user):
-    """When the client would not send a header as UTF-8, the request should fail instead of naming another user."""
+    """When an official ApiClient would not encode its `Impersonate-User` header as UTF-8, its asyncio adapter
+    `Borrowed` should fail the request rather than risk impersonating a different user.
+    """
     client = official_client(server.url)
     client.set_default_header("Impersonate-User", user)
     async with Borrowed(client) as api:
@@ -115,7 +121,9 @@ async def test_non_utf8_header_fails_the_request(server, user):
 
 
 async def test_client_changes_apply_to_the_next_request(server):
-    """When the caller changes the client's token or headers, it should use them, but reject a new host or a line break."""
+    """When the caller changes the token or headers of an official ApiClient, its asyncio adapter `Borrowed` should use
+    them for the next request. A changed host, or a line break inside a header, should raise ApiError.
+    """
     client = official_client(server.url, token="1")
     async with Borrowed(client) as api:
         await status(api)
@@ -137,7 +145,9 @@ async def test_client_changes_apply_to_the_next_request(server):
 
 
 async def test_rejected_token_does_not_fall_back_to_the_kubeconfig(server, path, monkeypatch):
-    """When the token is rejected, it should not try the default kubeconfig's."""
+    """When the server rejects the token of an official ApiClient, its asyncio adapter `Borrowed` should not retry with
+    a token from the default kubeconfig.
+    """
     monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
     server.refused = {"1"}
     assert not await ask_borrowed(official_client(server.url, token="1"))
@@ -145,7 +155,9 @@ async def test_rejected_token_does_not_fall_back_to_the_kubeconfig(server, path,
 
 
 async def test_server_cookies_are_not_sent_back():
-    """When a gateway sets a cookie, it should not be sent back, because the client would not send it either."""
+    """When a response sets a cookie, `Borrowed`, the asyncio adapter of an official ApiClient, should not send the
+    cookie back, because the official client does not either.
+    """
     cookies = []
 
     async def handle(asked):
@@ -164,7 +176,9 @@ async def test_server_cookies_are_not_sent_back():
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::ResourceWarning")  # of the official loader
 async def test_exec_plugin_runs_once_for_concurrent_requests(server, path, plugin):
-    """When a plugin's token has expired, the client should run the plugin once for all waiting requests."""
+    """When 20 concurrent requests find that an exec plugin's token has expired, `Borrowed`, the asyncio adapter of an
+    official ApiClient, should have the plugin run once and use the new token for all of them.
+    """
     plugin.answers(token="1", expirationTimestamp="2000-01-01T00:00:00Z")
     client = kubernetes.config.new_client_from_config(str(write(path, server.url, me=plugin.user)))
     plugin.answers(token="2", expirationTimestamp="2200-01-01T00:00:00Z")
@@ -175,8 +189,8 @@ async def test_exec_plugin_runs_once_for_concurrent_requests(server, path, plugi
 
 
 async def test_slow_refresh_is_shared_with_the_next_request(server):
-    """When a token refresh outlasts a request, it should not block the event loop, and the next request should reuse
-    it.
+    """When a request times out while an official ApiClient's `refresh_api_key_hook` is still running, the hook should
+    not block the event loop, and the next request should use its result instead of calling the hook again.
     """
     calls, go_on = [], threading.Event()
 
@@ -212,7 +226,9 @@ async def test_failed_refresh_fails_only_the_current_request(server, caplog):
 
 
 async def test_401_is_retried_with_a_new_token(server):
-    """When the client has a new token by the time of a 401, it should send the request once more."""
+    """When a request gets a 401 and an official ApiClient's refresh hook then supplies a new token, the asyncio adapter
+    `Borrowed` should retry the request with that token.
+    """
     tokens = iter("12")
 
     def refresh(configuration):
@@ -238,7 +254,9 @@ async def test_401_is_retried_with_a_new_token(server):
     ],
 )
 async def test_server_verification_matches_the_official_client(server, authority, names, settings, accepted):
-    """When the client accepts or rejects a server's certificate, it should do the same."""
+    """When an official ApiClient has TLS settings such as a CA file or `tls_server_name`, its asyncio adapter
+    `Borrowed` should accept and reject the same server certificates as the client itself.
+    """
     issued = authority.issue("front", names=names)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert, issued.key)
@@ -306,7 +324,10 @@ async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
 @pytest.mark.long
 @pytest.mark.parametrize("no_proxy", [None, "other.test", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8", "*"])
 async def test_proxy_use_matches_the_official_client(server, authority, no_proxy):
-    """When the client has a proxy, it should be used exactly when the client uses it, and get only its own password."""
+    """When an official ApiClient has `proxy` and `no_proxy` settings, its asyncio adapter `Borrowed` should use the
+    proxy exactly when the client does. The proxy should not see the bearer token, nor the API server the proxy
+    password.
+    """
     heads = []
     async with (
         tls_front(server.url, authority.server_context(demand=False)) as front,
@@ -324,7 +345,9 @@ async def test_proxy_use_matches_the_official_client(server, authority, no_proxy
 
 
 async def test_proxy_headers_are_sent_with_plain_http_requests(server):
-    """When the server does not use TLS, the proxy should get its headers with the request itself."""
+    """When an official ApiClient reaches an `http://` API server through a proxy, its asyncio adapter `Borrowed` should
+    put `proxy_headers` on the request itself, because there is no CONNECT request to carry them.
+    """
     client = official_client("http://127.0.0.1:1", proxy=server.url, proxy_headers=PROXY_PASSWORD)
     assert await ask_borrowed(client)
     assert server.headers[0].getall("Proxy-Authorization") == [*PROXY_PASSWORD.values()]
@@ -384,7 +407,9 @@ REFUSED = {
 
 @pytest.mark.parametrize("message", REFUSED)
 def test_unsupported_settings_are_rejected(message):
-    """When the client has a setting that cannot be honoured, it should raise ConfigError at construction."""
+    """When an official ApiClient has a setting that its asyncio adapter cannot reproduce, `Borrowed(client)` should
+    raise a ConfigError that contains no secret.
+    """
     with pytest.raises(ConfigError, match=message) as caught:
         Borrowed(REFUSED[message]())
     assert "s3cret" not in str(caught.value)
@@ -392,7 +417,9 @@ def test_unsupported_settings_are_rejected(message):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 async def test_client_used_for_pod_exec_is_accepted(server):
-    """When `kubernetes.stream` is using the client or has used it, or a subclass changes something else, it should be accepted."""
+    """When an official ApiClient is or was used for a pod exec by `kubernetes.stream`, and its class overrides only
+    `deserialize`, the asyncio adapter `Borrowed` should still accept the client.
+    """
     servers = []
     subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})
     client = subclass(official_client(server.url).configuration)
@@ -411,7 +438,9 @@ async def test_client_used_for_pod_exec_is_accepted(server):
 
 @pytest.mark.parametrize("setting", ["ssl_ca_cert", "cert_file"])
 async def test_certificate_load_error_names_the_setting(setting):
-    """When a certificate cannot be loaded, entering should fail, name the setting, and not quote its value."""
+    """When the `ssl_ca_cert` or `cert_file` of an official ApiClient cannot be loaded, `async with Borrowed(client)`
+    should raise a ConfigError that names the setting without quoting its value.
+    """
     borrowed = Borrowed(official_client(NOWHERE, **{setting: "s3cret"}))
     with pytest.raises(ConfigError, match=f"cannot load the client's {setting}") as caught:
         await borrowed.__aenter__()

@@ -120,7 +120,9 @@ async def test_server_signed_by_another_ca_is_rejected(server: FakeApiServer, au
 async def test_unsafe_field_requires_its_own_allow_argument(
     cluster: dict[str, Any], user: dict[str, Any], argument: str
 ) -> None:
-    """When a field refers to a file, exec plugin or auth provider, it should require the matching `allow_*` argument."""
+    """When a kubeconfig refers to a file, an exec plugin or an auth provider, `connect_from_data` should reject it
+    unless `allow_files`, `allow_exec` or `allow_auth_provider`, respectively, is True.
+    """
     others = dict.fromkeys({"allow_files", "allow_exec", "allow_auth_provider"} - {argument}, True)
     kubeconfig = content(cluster, token="s3cret", **user)
     assert f"pass {argument}=True" in await failure(kubeconfig, **others)
@@ -139,7 +141,9 @@ async def test_exec_plugin_runs_only_if_allowed(server: FakeApiServer, home: Pat
 
 
 async def test_relative_path_resolves_against_the_working_directory(server: FakeApiServer, home: Path) -> None:
-    """When files are allowed, a relative path should start at the working directory."""
+    """When `connect_from_data` gets `allow_files=True` and a kubeconfig with a relative `tokenFile`, it should resolve
+    that path against the working directory.
+    """
     (home / "token").write_text("s3cret")
     server.tokens = {"s3cret"}
     async with connect_from_data(content({"server": server.url}, tokenFile="token"), allow_files=True) as api:
@@ -150,7 +154,9 @@ async def test_relative_path_resolves_against_the_working_directory(server: Fake
 async def test_oidc_tokens_are_renewed_in_memory(
     authority: Authority, home: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When OIDC is allowed, the tokens should be renewed in memory, also for a later client, with one warning."""
+    """When `connect_from_data` renews the OIDC tokens of an in-memory kubeconfig, it should write no file, keep the new
+    refresh token for later connections, and warn once that only this process has that token.
+    """
     issued, tls = authority.issue("issuer", names="DNS:localhost"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(issued.cert, issued.key)
     root = data(authority.root.cert)
@@ -218,7 +224,9 @@ JUNK = base64.b64encode(b"s3cret").decode()
 async def test_invalid_content_is_rejected_without_a_fallback(
     home: Path, monkeypatch: pytest.MonkeyPatch, kubeconfig: Any, message: str
 ) -> None:
-    """When the content is unusable, the error should say why, quote no secret, and use no other cluster instead."""
+    """When `connect_from_data` gets something other than kubeconfig content, such as a path, a dict or base64, it
+    should explain the mistake without quoting a secret, and not fall back to ~/.kube/config or the in-cluster config.
+    """
     write(home / ".kube/config")
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     assert message in await failure(kubeconfig)

@@ -220,7 +220,9 @@ async def test_invalid_field_is_named_in_the_error(
 async def test_unusable_path_is_rejected_without_leaking_content(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """When it gets a folder, an endless file or the content instead of a path, it should say so and not repeat the content."""
+    """When the kubeconfig path is a directory, `/dev/zero`, or kubeconfig content passed by mistake, connecting should
+    fail with an error that does not quote that content.
+    """
     assert "Is a directory" in str(await failure(tmp_path))
     assert "larger than 16 MiB" in str(await failure("/dev/zero"))
     for content in ("users:\n- token: s3cret", json.dumps({"token": "s3cret"}), "s3cret" * 100):
@@ -230,7 +232,9 @@ async def test_unusable_path_is_rejected_without_leaking_content(
 
 
 async def test_unsafe_kubeconfig_connects_with_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """When a kubeconfig works but is unsafe or incomplete, it should connect and warn."""
+    """When a kubeconfig is usable but questionable (for example, it sends credentials over plain HTTP to a remote host,
+    or its context names an undefined user), it should be accepted with a warning that contains no secret.
+    """
     path = tmp_path / "config"
     await chosen(write(path, "http://localhost:1", me={"token": "s3cret"}))
     await chosen(write(path, "http://cluster.test"))

@@ -92,7 +92,9 @@ NEW = "        id-token: ID\n        refresh-token: REFRESH\n"
 async def test_storing_tokens_preserves_the_rest_of_the_file(
     provider: Provider, path: Path, tokens: str, start: str, line_break: str
 ) -> None:
-    """When it stores new tokens, every other byte of the file should stay."""
+    """When renewed OIDC tokens are written back to the kubeconfig, the rest of the file, including comments and line
+    endings, should stay byte for byte the same.
+    """
 
     def content(tokens: str) -> bytes:
         return f"{start}{HEAD}{tokens}# the end\n".replace("URL", provider.url).replace("\n", line_break).encode()
@@ -151,7 +153,9 @@ async def test_tokens_are_stored_atomically(provider: Provider, path: Path) -> N
 async def test_mount_point_is_written_in_place_but_a_full_disk_is_not(
     provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """When the file is a mount point, it should be written in place; when the disk is full, it should stay as it is."""
+    """When the kubeconfig cannot be replaced atomically because it is a mount point (EBUSY), renewed OIDC tokens should
+    be written into the existing file. If the disk is full (ENOSPC), the file should keep its old tokens.
+    """
 
     def refuse(*_: object) -> None:
         raise OSError(code, os.strerror(code))
@@ -231,7 +235,9 @@ async def test_tokens_are_stored_once_the_file_is_complete(
 async def test_restored_kubeconfig_does_not_reuse_a_refresh_token(
     provider: Provider, path: Path, token: str | None
 ) -> None:
-    """When something puts the first kubeconfig back again and again, no refresh token should be sent twice."""
+    """When the kubeconfig is repeatedly overwritten with an old copy whose OIDC refresh token is already used, the
+    client should keep using its newest refresh token and never send the same token twice.
+    """
     content, provider.lifetime = write(path, provider.url, me=provider.user(**{"id-token": token})).read_bytes(), 5
     async with connect(path) as api:
         for _ in range(3):
@@ -264,7 +270,9 @@ async def test_unresponsive_issuer_does_not_block_a_valid_token(provider: Provid
 
 
 async def test_closing_during_a_renewal_still_stores_the_token(provider: Provider, path: Path) -> None:
-    """When a client is closed after the issuer has taken its refresh token, the new one should still be stored."""
+    """When a client is closed while an OIDC renewal is in flight, it should still write the new refresh token to the
+    kubeconfig, because the issuer has already consumed the old token.
+    """
     provider.lifetime = 100
     async with connect(path) as api:
         provider.delay = 3
@@ -278,7 +286,9 @@ async def test_closing_during_a_renewal_still_stores_the_token(provider: Provide
 async def test_cancelled_connect_waits_briefly_for_the_new_token(
     provider: Provider, path: Path, delay: float, ended: float, is_stored: bool
 ) -> None:
-    """When `connect` is cancelled while the issuer works, it should wait 5 s at most for the new token, and stay cancelled."""
+    """When `connect` is cancelled while an OIDC renewal is in flight, it should wait up to 5 s to save the new refresh
+    token in the kubeconfig, and then propagate the cancellation.
+    """
     provider.delay, loop = delay, asyncio.get_running_loop()
     began = loop.time()
     with pytest.raises(TimeoutError):
@@ -313,7 +323,9 @@ async def test_a_cancelled_login_leaves_no_token_in_the_traceback(provider: Prov
 
 
 async def test_a_failed_early_renewal_is_retried_after_a_delay(provider: Provider, path: Path) -> None:
-    """When the issuer rejects an early renewal, it should try again after 10 s, and not with every request."""
+    """When the OIDC issuer rejects the renewal of an ID token that has not expired yet, the client should retry the
+    renewal after 10 s instead of on every API request.
+    """
     provider.lifetime = 100
     async with connect(path) as api:
         valid = provider.refresh_token

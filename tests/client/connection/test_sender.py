@@ -37,7 +37,9 @@ from tests.support import PODS
     ],
 )
 async def test_sender_and_api_client_send_the_same_request(server, path, method, body, content_type):
-    """When `open_sender` and `connect` send the same write, it should differ only in the User-Agent version."""
+    """When the same write is sent by the lightweight client from `open_sender` and by the ApiClient from `connect`, the
+    two HTTP requests should differ only in the version in the User-Agent header.
+    """
     write(path, f"{server.url}/prefix/", me={"token": "t", "as": "zoë", "as-groups": ["a", "b"]})
     options = {"body": body, "content_type": content_type, "query": {"fieldManager": "a/b é&+%2F"}, "timeout": 5}
     async with connect(path) as theirs, open_sender(path) as ours:
@@ -51,7 +53,9 @@ async def test_sender_and_api_client_send_the_same_request(server, path, method,
 
 
 async def test_changed_token_file_is_reloaded(server, path):
-    """When a token file changes, it should be read within a minute or after a 401, also for a Lease's own connection."""
+    """When a `tokenFile` changes, the lightweight client from `open_sender` should use the new token within a minute or
+    after a 401. So should its copy with a separate connection pool, as used for Lease renewals.
+    """
     file = path.with_name("token")
     file.write_text("1\n")
     path.with_name(".netrc").write_text("default login a password b")
@@ -122,7 +126,9 @@ async def test_many_watches_do_not_block_other_requests(path, kind):
 
 
 async def test_config_error_matches_connect_and_leaks_no_secret(path):
-    """When the kubeconfig cannot be used, it should raise the error of `connect`, with no frame that holds a secret."""
+    """When the kubeconfig's `tokenFile` is missing, `open_sender` should raise the same ConfigError as `connect`, and
+    no local variable in the traceback should contain the kubeconfig's password.
+    """
     write(path, me={"tokenFile": "missing", "password": "s3cret"})
     with pytest.raises(ConfigError) as expected:
         await connect(path).__aenter__()
@@ -155,7 +161,9 @@ print(main(["scan", "pods"]), *sorted({"kubernetes_asyncio", "yaml"} & sys.modul
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["pod", "pod without a token", "kubeconfig"])
 def test_connecting_does_not_import_kubernetes_asyncio(path, authority, place):
-    """When a lazy manager or a command connects, or a command fails to, it should not import kubernetes-asyncio."""
+    """When a Manager with `lazy_api=True` or a CLI command loads its cluster configuration, it should not import
+    kubernetes-asyncio, even if the command fails to connect.
+    """
     variables = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "1"}
     path.with_name("ca.crt").write_bytes(authority.root.cert.read_bytes())
     if place == "pod":

@@ -49,7 +49,9 @@ def answered(server: FakeApiServer) -> list[tuple[str, int | None]]:
 
 
 async def test_informer_lists_watches_and_quarantines(server: FakeApiServer, api: Any) -> None:
-    """When an informer uses either client, it should list, watch for changes and quarantine invalid objects."""
+    """When an informer uses a client from kubernetes-asyncio or from `kubernetes.aio`, it should list, watch for
+    changes and quarantine invalid objects.
+    """
     for name, timeout in (("a", "10m"), ("b", "1")):
         server.create(WIDGETS, {"metadata": {"name": name}, "spec": {"timeout": timeout}})
     async with InformerFactory(api) as factory:
@@ -142,7 +144,9 @@ async def test_trailing_newline_is_stripped_from_the_token(client: str, server: 
 async def test_both_clients_report_the_same_errors(
     server: FakeApiServer, api: Any, fault: Any, status: int, reason: str
 ) -> None:
-    """When the server rejects a request or disconnects, it should raise the same ApiError with either client."""
+    """When the server rejects a list or disconnects, ApiListerWatcher should raise an ApiError with the same status and
+    reason for kubernetes-asyncio and for `kubernetes.aio`.
+    """
     server.create(WIDGETS, {"metadata": {"name": "a"}})
     server.faults.add(match("list"), fault)
     with pytest.raises(ApiError) as caught:
@@ -205,7 +209,9 @@ async def test_blocking_client_is_rejected(client: str) -> None:
 
 @pytest.mark.parametrize("name", ["CoreV1Api", "CustomObjectsApi"])
 async def test_api_object_is_accepted_as_a_client(client: str, server: FakeApiServer, api: Any, name: str) -> None:
-    """When an API object is passed in place of its ApiClient, that client should be used."""
+    """When ApiListerWatcher or InformerFactory gets a CoreV1Api or CustomObjectsApi instead of an ApiClient, it should
+    use the ApiClient inside that object.
+    """
     objects = getattr(importlib.import_module(f"{client}.client"), name)(api)
     assert (await ApiListerWatcher(objects, WIDGETS).list(ListOptions())).items == []
     async with InformerFactory(objects) as factory:
@@ -244,7 +250,9 @@ async def test_unconfigured_client_is_rejected(client: str) -> None:
 async def test_a_client_with_an_unreadable_ca_file_is_used_itself(
     client: str, server: FakeApiServer, tmp_path: Path
 ) -> None:
-    """When a client's CA file has been emptied or deleted, it should use that client instead of a copy."""
+    """When `with_own_connections` cannot copy a client into a separate connection pool because the client's CA file is
+    now empty or deleted, it should return the original client.
+    """
     file = Authority.create(tmp_path / "authority").root.cert
     async with open_client(client, server.url, ssl_ca_cert=str(file)) as api:
         file.write_bytes(b"")

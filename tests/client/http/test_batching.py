@@ -40,7 +40,9 @@ async def delays(pauses: Sequence[float], size: int = 10, work: float = 0) -> li
 
 @pytest.mark.parametrize("pauses", [[0.01] * 20, [1, 0.001, 0.001, 0.001] * 6], ids=["steady", "a few at a time"])
 async def test_a_quiet_stream_is_read_at_once(pauses: list[float]) -> None:
-    """When events come slowly, or only a few together, none should wait."""
+    """When watch events arrive 10 ms apart, or in bursts of only four, the watch should deliver each event at once
+    instead of holding it back for a batch.
+    """
     assert max(await delays(pauses)) == 0
 
 
@@ -54,22 +56,26 @@ async def test_a_busy_stream_is_read_in_batches() -> None:
 
 
 async def test_full_batch_is_read_before_the_delay_ends() -> None:
-    """When a busy stream brings many bytes, they should be read long before the delay is over."""
+    """When a busy watch has accumulated a full batch (`BUSY_BYTES`), it should deliver those events without waiting for
+    the rest of the 20 ms batching delay.
+    """
     found = await delays([0.001] * 40, size=batching.BUSY_BYTES // 2)
     assert max(found[:-2]) < 0.005
 
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_the_time_for_a_batch_counts_as_delay() -> None:
-    """When processing a batch takes time, it should still delay the following events by at most 20 ms."""
+    """When the consumer of a busy watch takes time to process each batch of events, that time should count towards the
+    batching delay, so that no event waits more than 20 ms.
+    """
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
-    """When a large page arrives in small parts, it should batch reads, and finish late only if the page is shorter than
-    expected.
+    """When a large LIST response arrives in small chunks, `Body.read()` should return several chunks per wakeup. The
+    last chunk should be delayed, by at most 20 ms, only if the response is shorter than its expected size.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))

@@ -74,7 +74,9 @@ async def test_blocking_client_is_rejected_before_any_request(kind, call, advice
 
 
 def test_blocking_connection_is_rejected_with_alternatives():
-    """When the result of blocking.connect() is passed, the error should name the asyncio and the blocking way."""
+    """When InformerFactory gets the result of `blocking.connect()`, it should raise a TypeError that suggests `async
+    with informer.connect()` or `informer.blocking.Informer`.
+    """
     connection = blocking.Connection(contextlib.nullcontext(SimpleNamespace()))
     with connection, pytest.raises(TypeError, match=r"async with informer\.connect.*use informer\.blocking\.Informer"):
         InformerFactory(connection)
@@ -114,5 +116,7 @@ class OtherTransport(OldClient):
     ids=lambda client: type(client).__name__,
 )
 def test_client_that_may_return_an_awaitable_is_accepted(client):
-    """When a client's requests do not go through the blocking implementation, it should be accepted."""
+    """When a client may be asynchronous, such as an async adapter of the official blocking client or an AsyncMock,
+    `find_api_client` should accept it instead of rejecting it as blocking.
+    """
     assert find_api_client(client) is client

@@ -98,7 +98,9 @@ def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes
 def test_rest_returns_the_line_and_the_remaining_body(
     lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject
 ) -> None:
-    """When a line is not a watch event, it should return that line and all that follows from `rest()`."""
+    """When the line reader of a watch response has yielded a line, `rest(line)` should return that line and the
+    remaining body, so that a multi-line error response can be parsed.
+    """
     lines = [line for line in lines if line not in (b"", b"\r")] or [b"x"]
     at = data.draw(st.integers(0, len(lines) - 1))
     body = b"".join(line + b"\n" for line in lines) + torn
@@ -114,7 +116,9 @@ def test_rest_returns_the_line_and_the_remaining_body(
 
 
 async def test_rest_is_bounded() -> None:
-    """When a body without events is very long or truncated, it should return only its beginning from `rest()`."""
+    """When a watch response is a huge HTML page or an interrupted Status, the line reader's `rest()` should return what
+    has arrived, up to `ERROR_BYTES`, without raising.
+    """
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
         assert await reader.rest(line) == (b"<html>\n" + b"x" * 100_000)[: transport.ERROR_BYTES]
@@ -262,7 +266,9 @@ async def answer(
 async def test_slow_reader_gets_every_byte_after_the_connection_closes(
     framing: str, encoding: str, end: str, count: int, tls: ssl.SSLContext
 ) -> None:
-    """When the connection has ended long before the reader is done, it should get every byte, however they were sent."""
+    """When the server closes the connection before a slow consumer has read the response, `Body.read()` should still
+    return every byte, with or without TLS, gzip and chunked encoding.
+    """
     text, found = rows(count), []
     async with answer(text, framing, encoding, None if end == "plain" else tls, abrupt=end == "abrupt") as response:
         body = Body(response, WHAT, seconds=10, since=asyncio.get_running_loop().time())

@@ -107,7 +107,9 @@ async def test_relative_plugin_is_found_in_a_merged_kubeconfig(
 async def test_unchanged_token_raises_the_401_and_logs_advice(
     client: str, server: FakeApiServer, home: Home, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the plugin has no newer token, the error should stay the server's 401, and a log line say what to do."""
+    """When a list gets a 401 and the kubeconfig's exec plugin returns the same token again, ApiListerWatcher should
+    raise the 401 and log advice to log in again, without logging the token.
+    """
     home.token.write_text("t-1")
     server.tokens = {"t-2"}
     async with await open_configured(client, str(home.kubeconfig)) as api:
@@ -141,8 +143,8 @@ async def test_token_of_another_subject_is_not_adopted(
 
 
 async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, server: FakeApiServer, home: Home) -> None:
-    """When the kubeconfig has several users for the server, it should refresh only from the one user that can own the
-    token.
+    """When a token gets a 401 and the kubeconfig has several users for that server, the token should be refreshed only
+    if it can be traced to exactly one user. With two exec plugin users, for example, it should stay unchanged.
     """
     home.token.write_text("fresh")
     server.tokens = {"fresh"}

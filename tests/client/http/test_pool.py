@@ -126,8 +126,8 @@ class FixedConnector(aiohttp.TCPConnector):
 
 
 async def test_fixed_pool_reserves_room_for_writes(caplog: pytest.LogCaptureFixture) -> None:
-    """When the pool cannot grow, it should reserve room for writes, log advice, and start excess watches once there is
-    room.
+    """When watches would fill a connection pool of fixed size, the informers should leave room for writes, log advice
+    to raise `connection_pool_maxsize`, and open the remaining watch once other watches have closed.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         await api.rest_client.close()

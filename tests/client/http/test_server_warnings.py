@@ -34,7 +34,9 @@ async def test_repeated_warning_is_logged_once_per_resource(caplog):
 
 
 def test_least_recently_seen_warning_is_forgotten(caplog):
-    """When warnings keep differing, it should forget the oldest, but not one that keeps coming."""
+    """When the server sends more distinct Warning headers than `log_warnings` remembers for deduplication, the least
+    recently seen warning should be logged again if it recurs. A warning in every response should be logged only once.
+    """
     for number in (*range(REMEMBERED), 0):
         headers = CIMultiDict([("Warning", '299 - "always"'), ("Warning", f'299 - "{number}"')])
         log_warnings(caplog, "GET", "/version", headers, sensitive=False)

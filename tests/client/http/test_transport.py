@@ -234,7 +234,9 @@ async def test_connection_refused_error_names_the_request() -> None:
 
 
 async def test_exhausted_pool_times_out(server: FakeApiServer) -> None:
-    """When the pool of a wrapped client is used up, it should fail after the connect limit and say that there was no connection."""
+    """When a client exposes only `call_api` and all connections of its pool are busy, a request should fail with an
+    ApiError that says "no connection within 10 s".
+    """
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
         server.faults.add(match("list"), faults.Script(b"{", End.STALL))
