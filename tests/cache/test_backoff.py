@@ -21,7 +21,7 @@ def test_delay_doubles_up_to_30_seconds() -> None:
 
 
 def test_jitter_adds_up_to_the_whole_delay() -> None:
-    """When the random number is high, it should add nearly 100 % of jitter to each delay."""
+    """When the random number generator returns 0.75, `RetryDelays` should lengthen each delay by 75 % as jitter."""
     backoff = RetryDelays(rng=lambda: 0.75)
     assert [backoff.next() for _ in range(2)] == [pytest.approx(1.4), pytest.approx(2.8)]
 
@@ -37,7 +37,9 @@ def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[
 
 @given(st.floats(1000, 1e7), st.floats(0, 1, exclude_max=True))
 def test_watch_of_exactly_healthy_after_counts_as_healthy(opened: float, chance: float) -> None:
-    """When a watch lasts exactly `healthy_after` seconds, it should count as healthy despite rounding errors."""
+    """When a watch stays open for exactly `healthy_after` seconds, the minimum that resets the backoff, `RetryDelays`
+    should count it as healthy despite floating-point rounding.
+    """
     backoff = RetryDelays(rng=lambda: chance)
     for _ in range(8):
         backoff.next()
@@ -46,22 +48,26 @@ def test_watch_of_exactly_healthy_after_counts_as_healthy(opened: float, chance:
 
 @given(st.floats(allow_nan=True, allow_infinity=True), st.floats(0, 1, exclude_max=True))
 def test_any_retry_after_gives_a_bounded_delay(seconds: float, chance: float) -> None:
-    """When a source hands on any number as Retry-After, the delay should stay finite, positive and bounded."""
+    """When Retry-After is an arbitrary number, `RetryDelays` should return a delay between 0.8 s and about five
+    minutes.
+    """
     delay = RetryDelays(rng=lambda: chance).next(seconds)
     assert 0.8 <= delay <= RETRY_AFTER_CAP + 1
 
 
 @pytest.mark.parametrize(("retry_after", "low"), [(7.0, 7.0), (0.1, 0.8), (0.0, 0.8), (299.0, 299.0), (86400.0, 300.0)])
 def test_retry_after_is_a_floor(retry_after: float, low: float) -> None:
-    """When the server sends Retry-After, it should wait for that or for the backoff if longer, with jitter, and at most
-    5 min.
+    """When the server sends Retry-After, `RetryDelays` should use the longer of that value (capped at five minutes) and
+    its own backoff delay, and add jitter.
     """
     assert RetryDelays(rng=lambda: 0.0).next(retry_after) == low
     assert RetryDelays(rng=lambda: 0.9).next(retry_after) > low
 
 
 def test_capped_retry_after_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """When Retry-After is cut short, a log line should say so; otherwise none."""
+    """When Retry-After exceeds the cap of 300 s, `RetryDelays` should log that it waits less than the server asked. A
+    value within the cap is not logged.
+    """
     with caplog.at_level(logging.DEBUG):
         RetryDelays().next(300.0)
         assert not caplog.records
@@ -98,8 +104,8 @@ def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | N
     ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
 )
 def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, resets: list[int]) -> None:
-    """When short watches together outlast the last delay, with 10 s since the last failure, it should reset the
-    backoff.
+    """When several short watches together last longer than the previous retry delay, and at least 10 s of watching have
+    passed without a failure, `RetryDelays` should reset the backoff.
     """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(2 if resets else 1):
@@ -116,7 +122,9 @@ def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, r
 
 
 def test_an_outage_has_about_one_attempt_a_minute() -> None:
-    """When an outage lasts 30 min and no watch ever lives, there should be no more attempts than client-go before 0.36."""
+    """When every attempt fails for 30 minutes, `RetryDelays` should allow 40 to 50 attempts, which is no more than
+    client-go made before 0.36.
+    """
     backoff = RetryDelays(rng=lambda: 0.5)
     time, attempts = 0.0, 0
     while time < 1800:

@@ -38,7 +38,9 @@ async def delivered(
 
 
 async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
-    """When the time slice has not expired, it should call a plain callback again before the event loop runs."""
+    """When two changes are pending and the handler's task has run only briefly, it should call a synchronous callback
+    for both without yielding to the event loop in between.
+    """
     order = []
 
     def on_add(widget: KubeObject) -> None:
@@ -50,7 +52,9 @@ async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[Kube
 
 
 async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
-    """When the time slice has not expired, it should return a pending change before the event loop runs."""
+    """When a change is pending and `ChangeIterator` has run only briefly, it should return the change without first
+    yielding to the event loop.
+    """
     loop_ran = asyncio.Event()
     asyncio.get_running_loop().call_soon(loop_ran.set)
     assert short(await anext(ChangeIterator(queue, lambda: None))) == ("add", "a 1", "initial")
@@ -58,14 +62,18 @@ async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[Kub
 
 
 async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[KubeObject]) -> None:
-    """When a blocking iterator takes changes, it should get each of them, skip the sync marker, and then get None."""
+    """When a thread drains a `ChangeIterator`, it should get every pending change and then None. It should not get the
+    internal queue entry that marks the end of the initial objects.
+    """
     take = ChangeIterator(queue, lambda: None)._take_in_thread
     assert [change.object.name for change in iter(take, None)] == ["a", "b"]
     assert len(queue) == 0
 
 
 async def test_return_value_does_not_end_a_batch(queue: DeltaQueue[KubeObject]) -> None:
-    """When a batched callback returns a plain value, it should continue without returning to the event loop."""
+    """When a callback that runs in a thread returns a non-awaitable value such as a string, the thread should go on to
+    the next pending change without a round trip through the event loop.
+    """
     loop = asyncio.get_running_loop()
     with patch.object(loop, "run_in_executor", wraps=loop.run_in_executor) as run_in_executor:
         async with delivered(queue, lambda widget: widget.name, batched=True):
@@ -102,7 +110,9 @@ async def test_self_cancellation_does_not_reach_the_next_call(queue: DeltaQueue[
 
 
 async def test_each_slow_handler_is_logged_on_its_own_schedule(caplog: pytest.LogCaptureFixture) -> None:
-    """When a busy handler is due no warning, it should still warn about a hanging handler that was added after it."""
+    """When the first handler's calls take 50 s each, too short for a warning, and a second handler hangs, the informer
+    should warn about the second handler only.
+    """
     async with SharedInformer(source("a", "b", "c")) as informer:
         informer.add_handler(on_add=lambda _: asyncio.sleep(50), name="busy")
         informer.add_handler(on_add=lambda _: asyncio.Event().wait(), name="hanging")

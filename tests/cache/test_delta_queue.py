@@ -70,8 +70,8 @@ STEPS = st.lists(
 
 @given(STEPS, st.integers(1, 4), st.booleans())
 def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sync: bool):
-    """When queued changes are merged at any time, it should give the handler a consistent sequence that ends at the
-    store's state.
+    """When a handler falls behind and its `DeltaQueue` merges pending changes of the same object, the handler should
+    still receive a consistent sequence of changes that ends at the cache's current state.
     """
 
     async def main() -> None:
@@ -118,7 +118,9 @@ def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sy
 
 @given(st.lists(CHANGES, min_size=1, max_size=60), st.integers(1, 5))
 def test_merging_bounds_the_backlog(changes: list, max_backlog: int):
-    """When changes are merged, it should leave at most a delete and one other change per key, which bounds the backlog."""
+    """When objects keep changing and nothing reads the `DeltaQueue`, it should merge each object's changes, so that its
+    length never exceeds `max_backlog` or two entries per object, whichever is larger.
+    """
 
     async def main() -> None:
         world = World()
@@ -209,8 +211,8 @@ async def test_no_merging_up_to_the_limit():
 
 
 async def test_merged_change_keeps_its_place_in_the_queue():
-    """When an object changes constantly, it should keep its place in the queue, so that a slow handler still receives
-    it.
+    """When `DeltaQueue` merges the changes of an object, it should keep the result at the position of the first change,
+    so that a constantly changing object still reaches a slow handler.
     """
     bench = Bench()
     await bench.relist()
@@ -223,8 +225,8 @@ async def test_merged_change_keeps_its_place_in_the_queue():
 
 
 async def test_merging_does_not_delay_has_synced():
-    """When changes are merged before the initial objects are delivered, it should not let later changes delay
-    `has_synced`.
+    """When `DeltaQueue` merges changes before a handler has received the initial objects, the handler should still
+    count as synced right after those objects, before it receives any object that was created later.
     """
     bench = Bench()
     await bench.relist(A1, B1)
@@ -238,7 +240,9 @@ async def test_merging_does_not_delay_has_synced():
 
 
 async def test_max_backlog_applies_again_after_a_large_initial_list():
-    """When a handler has caught up after many initial objects, merging should begin at `max_backlog` again."""
+    """When a handler has consumed 100 initial objects, which may exceed `max_backlog=10`, its `DeltaQueue` should again
+    merge changes as soon as more than 10 are pending.
+    """
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
     queue: DeltaQueue[KubeObject] = DeltaQueue(10)
@@ -283,8 +287,8 @@ async def test_only_objects_of_the_first_list_are_initial():
 
 
 async def test_large_list_is_merged_only_with_a_second_list():
-    """When a list has more changes than `max_backlog`, it should merge them only if another list follows before
-    delivery.
+    """When a relist alone queues more than `max_backlog` changes, `DeltaQueue` should keep them all. It should merge
+    each object's changes only if a second relist arrives before the handler has consumed the first.
     """
     bench = Bench(max_backlog=2)
     merges: list[int] = []

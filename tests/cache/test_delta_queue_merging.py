@@ -8,7 +8,9 @@ from tests.support import Bench, bad, good, obj
 
 
 async def test_large_first_list_does_not_cause_a_merge() -> None:
-    """When the first list alone exceeds the backlog limit, it should still deliver the next update separately."""
+    """When the first list has more objects than `max_backlog`, `DeltaQueue` should still deliver a subsequent update
+    separately, instead of merging it into the object's pending add.
+    """
     bench = Bench(max_backlog=2)
     await bench.relist(*(good(obj(name)) for name in "abc"))
     bench.cache.apply(good(obj("a", 2)))
@@ -43,7 +45,9 @@ async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -
 
 
 async def test_valid_state_that_is_merged_away_counts_as_unseen() -> None:
-    """When an add is merged into a quarantine, it should record that the handler never saw a valid state."""
+    """When an object is created and then becomes invalid, and `DeltaQueue` merges the two changes, it should deliver
+    only the quarantine notification, and record that the handler never saw the object valid.
+    """
     bench = await caught_up(max_backlog=1)
     bench.cache.apply(good(obj("b", 2)))
     bench.cache.apply(bad(obj("b", 3)))

@@ -53,7 +53,9 @@ class Pause:
 
 
 async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handler, monkeypatch):
-    """When many changes are pending, it should hand a batch to the thread once, and count each change until its end."""
+    """When 200 changes are pending for a handler that runs in a thread, the informer should submit one job to that
+    thread if batching is on, and otherwise 200. Each change counts in `backlog` until its callback returns.
+    """
     jobs, backlogs, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
     handler = add_handler(informer, on_add=lambda _: backlogs.append((handler.backlog, handler.has_synced)))
@@ -65,7 +67,9 @@ async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handl
 
 @pytest.mark.parametrize("inherits_context", [True, False])
 async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits_context):
-    """When the third call wakes a task that removes the handler, it should be the last call."""
+    """When the third call of an `in_thread` handler wakes an asyncio task that removes the handler, the handler should
+    not be called a fourth time.
+    """
     loop, calls, enough = asyncio.get_running_loop(), [], asyncio.Event()
 
     def count(obj):
@@ -83,7 +87,9 @@ async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits
 
 
 async def test_removal_scheduled_on_the_loop_prevents_further_calls(informer):
-    """When a call schedules the handler's removal on the loop without waiting for it, it should be the last call."""
+    """When an `in_thread` handler schedules its own removal on the event loop and returns without waiting, it should
+    not be called again.
+    """
     loop, calls = asyncio.get_running_loop(), []
 
     def once(obj):
@@ -96,7 +102,9 @@ async def test_removal_scheduled_on_the_loop_prevents_further_calls(informer):
 
 
 async def test_handler_syncs_in_the_middle_of_a_batch(informer, fake, add_handler):
-    """When later changes are queued behind the initial ones, it should have synced before it receives them."""
+    """When a deletion is queued behind a handler's initial adds, the handler's `has_synced` should already be true by
+    the time it receives the deletion.
+    """
     pause, synced = Pause("n100"), []
     handler = add_handler(informer, on_add=pause, on_delete=lambda _: synced.append(handler.has_synced))
     await pause.reached.wait()
@@ -118,7 +126,9 @@ async def test_error_does_not_abort_the_batch(informer, caplog, add_handler):
 
 @pytest.mark.parametrize("end", ["remove", "stop"])
 async def test_removal_or_stop_ends_the_batch(fake, end, add_handler):
-    """When the handler is removed or the informer stops in the middle of a batch, it should make no further call."""
+    """When a handler's thread is working through pending changes, and the handler is removed or the informer stops, the
+    thread should finish the current call and make no more.
+    """
     pause = Pause("n100")
     async with SharedInformer(fake) as informer:
         handler = add_handler(informer, on_add=pause)
@@ -150,7 +160,9 @@ async def test_outside_cancellation_loses_no_change(informer, caplog, add_handle
 
 
 async def test_changes_are_merged_during_a_batch(informer, fake, add_handler):
-    """When objects change while their adds wait in a running batch, it should merge those adds too."""
+    """When a handler's thread is blocked in its first call and other objects change many times, the queue should merge
+    those changes into the pending adds, so that the handler gets newer states and skips a deleted object.
+    """
     pause, changes = Pause("n000"), []
     handler = add_handler(informer, on_add=pause, on_change=changes.append)
     await pause.reached.wait()
@@ -173,7 +185,9 @@ async def test_context_variables_do_not_leak_between_calls(informer, add_handler
 
 @pytest.mark.real_time
 async def test_concurrent_merging_keeps_the_order_per_object(add_handler):
-    """When the loop merges the queue while the thread takes from it, it should keep each object's changes in order."""
+    """When the event loop merges a handler's pending changes while the handler's thread consumes them, the handler
+    should still receive each object's changes in order.
+    """
     fake, known, wrong = source(*NAMES[:20]), {}, []
 
     def replay(change):

@@ -140,7 +140,7 @@ async def test_async_callable_object_is_awaited(informer: SharedInformer):
 
 
 async def test_coroutine_returned_from_a_thread_is_awaited(informer: SharedInformer):
-    """When a function in a thread returns something to await, it should be awaited on the loop, not lost."""
+    """When an `in_thread` callback returns a coroutine, the informer should await that coroutine on the event loop."""
     calls = []
 
     async def note(name: str) -> None:
@@ -152,7 +152,9 @@ async def test_coroutine_returned_from_a_thread_is_awaited(informer: SharedInfor
 
 
 async def test_in_thread_uses_one_dedicated_thread(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler runs in a thread, it should be one and the same for all its calls, and not the loop's."""
+    """When a handler has `in_thread=True`, all its calls should run in one dedicated thread, which ends once the
+    handler is removed.
+    """
     threads = []
     handler = informer.add_handler(on_change=lambda _: threads.append(threading.current_thread()), in_thread=True)
     await settle()
@@ -191,7 +193,9 @@ def raising(error: BaseException):
 async def test_handler_exception_is_logged_and_delivery_continues(
     informer: SharedInformer, fake: FakeListerWatcher, form, error, caplog: pytest.LogCaptureFixture
 ):
-    """When a handler raises, it should be logged with traceback, change and key, and it and the others should go on."""
+    """When a handler raises an exception, the informer should log the traceback, the type of change and the object's
+    namespace/name, and keep delivering changes to all handlers, including that one.
+    """
     calls, others = [], []
 
     def on_add(new: KubeObject) -> None:
@@ -214,7 +218,7 @@ async def test_handler_exception_is_logged_and_delivery_continues(
 
 
 async def test_handler_that_cancels_its_task_gets_the_next_change(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler cancels the task it runs in, it should be an ordinary failure: it is called for the next change."""
+    """When a handler cancels the asyncio task that it runs in, it should still be called for subsequent changes."""
     calls = []
 
     async def on_add(new: KubeObject) -> None:
@@ -345,7 +349,9 @@ async def test_informer_stops_although_a_handler_catches_the_cancellation(fake: 
 
 @pytest.mark.parametrize("form", ["coroutine", "thread"])
 async def test_remove_waits_for_the_last_call(informer: SharedInformer, fake: FakeListerWatcher, form: str):
-    """When a handler is removed, it should return after the running call, which is the last."""
+    """When `remove` is called while the handler's callback is running, it should wait for that callback to return, and
+    the handler should never be called again.
+    """
     calls, begun, go_on = [], asyncio.Event(), threading.Event()
     loop = asyncio.get_running_loop()
 
@@ -379,7 +385,9 @@ async def test_remove_waits_for_the_last_call(informer: SharedInformer, fake: Fa
 
 
 async def test_handler_can_remove_itself(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler removes itself in a call, it should return at once, and that call is the last."""
+    """When a handler awaits its own `remove` inside a callback, `remove` should return instead of deadlocking, and the
+    handler should not be called again.
+    """
     calls = []
 
     async def on_add(new: KubeObject) -> None:
@@ -419,8 +427,8 @@ async def test_removing_an_idle_handler_ends_its_task(informer: SharedInformer):
 
 @pytest.mark.parametrize("when", ["before the start", "before the sync", "after the sync"])
 async def test_new_handler_receives_every_object_once(when: str):
-    """When a handler is added at any time, it should receive each object once as initial, then the quarantined ones,
-    and sync.
+    """When a handler is added before the start, before the sync or after it, the handler should be notified once of
+    each existing object, valid or quarantined, and report `has_synced` only after those calls return.
     """
     fake = source("a", "b")
     fake.create("bad", {"timeout": "1"})
@@ -494,7 +502,7 @@ async def test_stopped_informer_rejects_new_handlers(fake: FakeListerWatcher):
 
 
 async def test_handlers_read_the_new_store(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler is called, it should find the store at least as new as the change."""
+    """When a handler reads the lister during a callback, the cache should already reflect the change being delivered."""
     seen = []
     informer.add_handler(
         on_delete=lambda last: seen.append(last.name in names(informer.lister.list())),
@@ -568,8 +576,8 @@ async def test_wait_for_sync_raises_if_the_handler_can_never_sync(how: str) -> N
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 @pytest.mark.parametrize("how", ["await", "gather", "in a thread"])
 async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerWatcher, count: int, how: str) -> None:
-    """When handlers remove each other in a circle, whether directly, from a task of the call or from a thread, all calls should
-    return, and none be called again.
+    """When running handlers remove each other in a cycle (A removes B while B removes A), every `remove` should return,
+    and no handler should be called again. This also applies to removal from a subtask or a thread.
     """
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
@@ -636,7 +644,7 @@ async def test_removal_from_a_spawned_task_waits_for_the_running_call(informer: 
 async def test_handler_that_waits_for_its_own_sync_gets_an_error(
     informer: SharedInformer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a handler waits in a call for its own sync, that should be an error and not a wait for ever."""
+    """When a handler awaits its own `wait_for_sync` inside a callback, it should get an error instead of deadlocking."""
 
     async def on_add(_: KubeObject) -> None:
         await handler.wait_for_sync()

@@ -46,8 +46,8 @@ async def _watch(
 async def test_three_missed_bookmarks_end_the_watch(
     bookmarks: list[float], events: list[float], ends: float | None
 ) -> None:
-    """When bookmarks arrived regularly and three are missed, it should end the watch; without that pattern it should
-    wait.
+    """When bookmarks have arrived at regular intervals and the watch then stays silent for 3.5 intervals, `IdleTimeout`
+    should end the watch as dead. Without regular bookmarks, it should leave the watch open.
     """
     lived, idle = await _watch(bookmarks, events)
     assert lived == pytest.approx(2000 if ends is None else ends)
@@ -62,7 +62,9 @@ async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
 
 
 async def test_silence_limit_counts_from_the_last_activity() -> None:
-    """When a limit on silence is set, it should count from the last activity, and infinity should remove the limit."""
+    """When `IdleTimeout.allow(60)` is called, it should end the `async with` block 60 s after the last activity on the
+    watch. `allow(math.inf)` should remove that limit.
+    """
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -80,7 +82,7 @@ async def test_silence_limit_counts_from_the_last_activity() -> None:
 
 
 async def test_interrupt_ends_the_block_at_once() -> None:
-    """When `interrupt` is called, even repeatedly, it should end the `async with` block at once."""
+    """When `IdleTimeout.interrupt` is called, even twice, it should end the `async with IdleTimeout()` block at once."""
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -92,7 +94,9 @@ async def test_interrupt_ends_the_block_at_once() -> None:
 
 
 async def test_scheduled_interrupt_replaces_an_earlier_one() -> None:
-    """When an interrupt is scheduled, it should end the block at that time, unless it is rescheduled."""
+    """When `IdleTimeout.interrupt_at` is called twice, it should end the `async with` block at the time given last, or
+    never if that time is infinity.
+    """
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:

@@ -49,7 +49,9 @@ async def filled() -> tuple[Bench, Lister[KubeObject]]:
 
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
 async def test_reads_before_the_sync_raise_not_synced_error(read):
-    """When the cache is not synced, every read should raise NotSyncedError and name the resource; after it, none."""
+    """When the cache has not synced, every read method of `Lister` should raise a NotSyncedError that names the
+    resource. After the sync, the same reads should succeed.
+    """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
     lister = lister_of(bench)
@@ -91,7 +93,7 @@ async def test_get_tells_missing_from_quarantined_objects():
     ],
 )
 async def test_list_filters_by_namespace_and_selector(scope: dict, found: list[str]):
-    """When a namespace or a selector is given, list should return the objects in it."""
+    """When `Lister.list` is given a namespace, a label selector or both, it should return only the matching objects."""
     _, lister = await filled()
     assert names(lister.list(**scope)) == found
     assert not isinstance(lister.list(**scope), tuple)
@@ -111,7 +113,9 @@ async def test_list_filters_by_namespace_and_selector(scope: dict, found: list[s
     ],
 )
 async def test_quarantined_object_in_scope_fails_require_complete(scope: dict, keys: list[str]):
-    """When a quarantined object matches a read, it should appear in `withheld`, and make `require_complete` raise."""
+    """When a quarantined (invalid) object matches the requested namespace and label selector, `Lister.withheld` should
+    return its entry, and `list(require_complete=True)` should raise IncompleteError.
+    """
     _, lister = await filled()
     assert [entry.key for entry in lister.withheld(**scope)] == keys
     if keys:
@@ -133,7 +137,9 @@ async def test_incomplete_error_stays_short_but_has_all_keys():
 
 
 async def test_item_without_a_key_makes_the_cache_incomplete():
-    """When an item had no usable key, no scope should count as complete, until a list without such an item."""
+    """When a LIST contained items whose namespace/name could not be read, reads with `require_complete=True` should
+    raise IncompleteError for any namespace, until a later LIST has no such items.
+    """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
     lister = lister_of(bench)
@@ -150,7 +156,9 @@ async def test_item_without_a_key_makes_the_cache_incomplete():
 
 
 async def test_index_returns_only_valid_matching_objects():
-    """When an index is read, it should return the objects with that value, or [], and never a quarantined object."""
+    """When a value is looked up in an `Index`, it should return the objects indexed under that value, or an empty list,
+    and never a quarantined (invalid) object.
+    """
     bench, lister = await filled()
     index = Index(lister, "tag")
     assert names(index["y"]) == ["a", "b"]
@@ -182,7 +190,9 @@ async def test_index_lookup_of_a_non_string_raises(value):
 
 
 async def test_get_accepts_a_key():
-    """When an object's key is given, as for client-go's GetByKey, it should be the same as name and namespace."""
+    """When `Lister.get` is given "namespace/name", like client-go's GetByKey, it should behave as it does for
+    `get(name, namespace=namespace)`.
+    """
     bench, lister = await filled()
     for one in lister.list():
         assert lister.get(one.key) is lister.get(one.name, namespace=one.namespace)
@@ -320,7 +330,9 @@ async def test_quarantine_does_not_affect_a_namespace_with_the_same_prefix() -> 
 
 
 async def test_get_returns_the_default_only_for_a_missing_object():
-    """When `get` has a default, it should return it for an absent object, and for no other."""
+    """When `Lister.get` is given a default, it should return the default for a missing object, but still raise an error
+    if the object is quarantined or the cache has not synced.
+    """
     _, lister = await filled()
     assert lister.get("n1/a", None) is lister["n1/a"]
     assert lister.get("n1/none", None) is None
@@ -332,7 +344,9 @@ async def test_get_returns_the_default_only_for_a_missing_object():
 
 
 async def test_get_does_not_take_a_name_for_the_default():
-    """When namespace and name are passed by position, `get` should not return the name as a default."""
+    """When `Lister.get("my-namespace", "my-name")` is called by mistake, it should raise TypeError instead of treating
+    the second argument as the default value.
+    """
     _, lister = await filled()
     with pytest.raises(TypeError, match=r"is the default value.*get\(name, namespace=…\)"):
         lister.get("n1", "a")

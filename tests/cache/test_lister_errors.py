@@ -12,7 +12,9 @@ from tests.support import WIDGETS, Bench, bad, good, obj
 
 @pytest.mark.parametrize(("why_frozen", "verb"), [(None, "await"), (lambda: "", "call")])
 def test_unsynced_lister_says_how_to_wait(why_frozen, verb: str) -> None:
-    """When a lister has not synced, it should advise `await` unless it belongs to a blocking informer."""
+    """When a lister is read before the sync, the error should say "await wait_for_sync" for an asyncio informer, and
+    "call wait_for_sync" for a blocking informer.
+    """
     lister = Lister(WIDGETS, {"": Cache()})
     lister._why_frozen = why_frozen
     with pytest.raises(NotSyncedError, match=f"is not synced yet; {verb} wait_for_sync"):
@@ -21,7 +23,9 @@ def test_unsynced_lister_says_how_to_wait(why_frozen, verb: str) -> None:
 
 @pytest.mark.parametrize("read", [len, lambda lister: lister.get("ns/a")], ids=["len", "get"])
 async def test_fast_paths_reject_a_frozen_cache(read) -> None:
-    """When a synced cache no longer updates, it should raise from `len` and `get` too."""
+    """When a blocking informer's cache no longer updates, for example because the informer has stopped, `len(lister)`
+    and `lister.get` should raise InformerError instead of returning stale data.
+    """
     bench = Bench()
     await bench.relist(good(obj("a")))
     lister = Lister(WIDGETS, {"": bench.cache})

@@ -276,8 +276,8 @@ ROWS: list[Row] = [
 async def test_scripted_responses_cause_the_expected_requests(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When the server responds as scripted, it should send the expected requests at the expected times, and update the
-    store.
+    """When the server sends the LIST and WATCH responses of a scenario in `ROWS`, the reflector should make exactly the
+    scenario's requests, at the listed times, and its store updates.
     """
     async with running(Source([*answers])) as one:
         await one.until(890)
@@ -372,7 +372,9 @@ STREAMED: list[Row] = [
 async def test_streaming_list_is_published_or_falls_back(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When a streaming list responds as scripted, it should publish it at its final bookmark, or fall back to a LIST."""
+    """When the server responds to a streaming list as in a scenario in `STREAMED`, the reflector should fill the store
+    at the initial-events-end bookmark, or fall back to a LIST, as the scenario specifies.
+    """
     async with running(Source([*answers]), initial_list="stream") as one:
         await one.until(590)
         assert one.source.calls == [(pytest.approx(time), text) for time, text in requests]
@@ -416,7 +418,9 @@ async def test_auto_falls_back_after_ten_silent_seconds() -> None:
 
 
 async def test_unidentifiable_objects_are_counted() -> None:
-    """When listed items have no key, it should count them across all pages, and in a streaming list too."""
+    """When LIST pages, watch events or a streaming list contain items without a readable namespace/name, the reflector
+    should report the number of those items to the store.
+    """
     pages: list[Page[KubeObject]] = [Page([], "10", "t", unidentifiable=1), Page([], "10", "", unidentifiable=2)]
     async with running(Source([*pages, [Bookmark("11", unidentifiable=1)]])) as one:
         await one.until(1)

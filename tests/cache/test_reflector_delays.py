@@ -36,7 +36,9 @@ async def test_retry_after_is_honored_up_to_five_minutes(retry_after: float, sec
 
 
 async def test_lists_and_watches_share_one_backoff() -> None:
-    """When LIST, WATCH and streams fail in turn, the delays should be one growing sequence, up to 30 s."""
+    """When LIST requests, WATCH requests and an open watch fail one after another, the reflector should apply a single
+    exponential backoff to all of them, up to 30 s.
+    """
     no = ApiError("no", status=503)
     async with running(Source([no, no, START, no, [StreamBrokenError("x")], no, no, no, no])) as one:
         await one.until(200)
@@ -55,8 +57,8 @@ async def test_healthy_watch_resets_the_backoff(lived: float, delay: float) -> N
 
 
 async def test_failing_watches_cause_ever_rarer_relists() -> None:
-    """When every watch fails without progress, it should back off, and relist after three, after six, and then every 10
-    min.
+    """When every watch fails without advancing the resource version, the reflector should back off, and relist after
+    the third failure, after the sixth, and then every 10 minutes.
     """
     broken = [item("b", "11"), ApiError("reset")]
     async with running(AnyServer([], lists=repeat(page("11", "a", "b")), streams=repeat(broken))) as one:
@@ -99,7 +101,9 @@ async def test_watches_that_end_at_once_are_rate_limited() -> None:
 
 
 async def test_rate_limit_applies_without_failures() -> None:
-    """When requests succeed but end at once, it should send five, and then one every 6 s."""
+    """When every watch delivers an event and closes immediately without an error, the reflector should send five
+    requests at once, and then only one every 6 s.
+    """
     source = Source([START, *[[item("b", "11")]] * 500])
     async with running(source, limiter=Limiter()) as one:
         await one.until(61)
@@ -126,7 +130,9 @@ async def test_rate_limit_counts_lists_but_not_pages() -> None:
 
 
 async def test_endless_empty_pages_fail_the_list() -> None:
-    """When a server sends empty pages with ever new tokens, each LIST should end after a hundred, and LISTs become rare."""
+    """When the server sends endless empty pages, each with a new continue token, the reflector should abandon the LIST
+    after 100 pages, and retry it with exponential backoff.
+    """
     pages = iter([page("10", token=f"t{number}") for number in range(10_000)])
     async with running(AnyServer([], lists=pages)) as one:
         await one.until(60)
@@ -151,7 +157,9 @@ async def test_empty_pages_among_full_ones_do_not_add_up() -> None:
 
 
 async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
-    """When every watch fails after 6 s, it should keep increasing the delay, although their times add up to more."""
+    """When every watch fails after 6 s, the reflector should keep increasing its retry delay, even though the watches
+    together exceed the 10 s that would reset the backoff.
+    """
     watches = [[6, item("a", str(version)), ApiError("reset")] for version in (11, 12, 13)]
     async with running(Source([START, *watches])) as one:
         await one.until(30)
@@ -160,7 +168,9 @@ async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
 
 @pytest.mark.parametrize(("delay", "watched"), [(5, 25), (40, 40), (200, 60)])
 async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, watched: float) -> None:
-    """When a periodic list fails, it should then watch for at least as long as it backed off, up to a minute."""
+    """When a periodic relist fails and the reflector backs off for, say, 40 s, it should then watch for at least as
+    long (up to a minute) before it retries the LIST.
+    """
     source = Source([START, [...], ApiError("no", status=429, retry_after=delay)])
     async with running(source, relist_period=30.0) as one:
         await one.until(400)
@@ -173,7 +183,9 @@ async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, wat
 async def test_retry_now_honors_the_delay_of_an_overloaded_server(
     status: int, retry_after: float | None, retried: float
 ) -> None:
-    """When a backoff is interrupted, it should still wait for Retry-After, or for the whole delay of a bare 429."""
+    """When `retry_now` is called during a backoff, the reflector should retry at once, except that it still honors
+    Retry-After, and waits for the full backoff after a 429 without that header.
+    """
     async with running(Source([ApiError("no", status=status, retry_after=retry_after)])) as one:
         await one.until(0.1)
         one.reflector.retry_now()

@@ -28,7 +28,9 @@ def list_times(source: Source) -> list[float]:
 
 
 async def test_reconnect_replaces_only_a_watch_that_is_silent_for_long_enough() -> None:
-    """When `reconnect` is called, it should start a new full-length watch only if an open watch has been silent."""
+    """When `reconnect(silent_for=10)` is called, the reflector should replace the open watch only if it has been silent
+    for 10 s, and request the full timeout for the new watch.
+    """
     source = Source([START])
     async with running(source) as run:
         run.reflector.reconnect(silent_for=10)
@@ -41,7 +43,9 @@ async def test_reconnect_replaces_only_a_watch_that_is_silent_for_long_enough() 
 
 @pytest.mark.parametrize("responses", [[[50, DOWN]], [WITH_BOOKMARK, [...], DOWN]], ids=["watch", "version check"])
 async def test_failure_does_not_postpone_the_periodic_list(responses: list) -> None:
-    """When a watch or a version check fails, it should keep the time of the periodic list."""
+    """When a watch fails, or the one-item LIST that checks the server's resource version fails, the reflector should
+    still send the periodic relist at its original time.
+    """
     source = Source([START, *responses])
     async with running(source, relist_period=1000) as run:
         await run.until(901)
@@ -58,7 +62,9 @@ async def test_failed_periodic_list_is_retried_with_exponential_backoff() -> Non
 
 @pytest.mark.parametrize(("silent_watch", "contact"), [([...], 600), ([..., DOWN], 300)])
 async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_watch: list, contact: float) -> None:
-    """When the version check succeeds, it should count as contact only if the silent watch ended cleanly."""
+    """When a watch was silent and a one-item LIST then shows an unchanged resource version, the reflector should reset
+    the health's `seconds_since_contact` only if that watch ended without an error.
+    """
     source = Source([START, WITH_BOOKMARK, silent_watch, page("10"), *[DOWN] * 10])
     async with running(source) as run:
         await run.until(605)
@@ -67,7 +73,9 @@ async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_wa
 
 
 async def test_only_two_watches_without_events_count_as_contact() -> None:
-    """When watches open and break without an event, it should count only the first two openings as contact."""
+    """When watches keep opening but deliver no event, only the first two openings should reset `seconds_since_contact`,
+    the time that the health reports since the server was last heard from.
+    """
     source = Source([START, [5, DOWN], [5, DOWN]])
     async with running(source) as run:
         await run.until(20)
@@ -77,7 +85,9 @@ async def test_only_two_watches_without_events_count_as_contact() -> None:
 
 @pytest.mark.parametrize(("after", "contact"), [(0.5, 0), (1, 1)])
 async def test_bookmark_counts_as_contact_after_one_second(after: float, contact: float) -> None:
-    """When a bookmark repeats our version, it should count as contact once the watch has been open for a second."""
+    """When a bookmark only repeats the cache's resource version, it should reset the health's `seconds_since_contact`
+    only if the watch has been open for a second, because an earlier bookmark may be a replay.
+    """
     async with running(Source([START, [after, Bookmark("10"), FOREVER]])) as run:
         await run.until(5)
         assert last_contact(run) == contact
@@ -102,7 +112,9 @@ async def test_short_watches_that_make_progress_cause_no_list() -> None:
 
 @pytest.mark.parametrize(("broken", "failing"), [(1, False), (2, True)])
 async def test_open_watch_proves_nothing_after_two_broken_watches_and_a_failed_list(broken: int, failing: bool) -> None:
-    """When two watches break without an event and a list fails, it should not treat an open watch as recovery."""
+    """When two watches have broken without an event and a LIST has failed too, the reflector should keep reporting the
+    connection as failing even though the next watch opens.
+    """
     source = Source([START, DOWN, *[[DOWN]] * (broken - 1), [600, DOWN], DOWN])
     async with running(source) as run:
         await run.until(620)
@@ -113,7 +125,9 @@ async def test_open_watch_proves_nothing_after_two_broken_watches_and_a_failed_l
 
 @pytest.mark.parametrize("intervals", [(1, 1), (10, 20)])
 async def test_missing_bookmarks_are_reported_as_a_timeout(intervals: tuple[int, int]) -> None:
-    """When bookmarks stop that were at least a second apart and regular within a factor of two, it should time out."""
+    """When bookmarks arrive regularly and then stop, the reflector should report a Timeout error. Regularly means that
+    the intervals are at least a second long and differ by at most a factor of two.
+    """
     bookmark, (first, second) = Bookmark("10"), intervals
     async with running(Source([START, [bookmark, first, bookmark, second, bookmark, FOREVER]])) as run:
         await run.until(101)

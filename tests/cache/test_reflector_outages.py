@@ -128,7 +128,9 @@ async def outages(server: Server, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
-    """When outages are over, it should lag no more than before them, and recover quickly from a brief one."""
+    """When a series of outages is over, the cache should lag behind the server about as little as before, and catch up
+    within 15 s after one more outage of 3 s.
+    """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):
         before = await server.lags()
@@ -143,7 +145,9 @@ async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> None:
-    """When only watches work after outages, it should mostly watch, and complete a relist once lists work too."""
+    """When LISTs keep failing after outages but watches work, the reflector should keep the cache current most of the
+    time, and complete a pending `relist` call once LISTs work again.
+    """
     rng = random.Random(seed)
     async with generated(rng) as (server, reflector):
         server.lists_fail = True
@@ -158,7 +162,9 @@ async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> Non
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_cache_catches_up_within_a_minute_of_each_outage(seed: int) -> None:
-    """When our version expires in each of several outages, it should catch up after at most one backoff."""
+    """When the cache's resource version is compacted during each of several outages, the reflector should catch up
+    within about a minute of the end of each outage.
+    """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):
         for _ in range(4):

@@ -30,7 +30,9 @@ async def test_store_that_cannot_publish_stops_the_reflector() -> None:
 
 
 async def test_list_confirms_the_cache_and_ends_failures_of_lists() -> None:
-    """When a list succeeds after a failed one, it should report contact and recovery before any watch opens."""
+    """When a LIST succeeds after a failed LIST, the reflector should reset its failure count and the time since it last
+    heard from the server, without waiting for a watch to open.
+    """
     source = Source([ApiError("no", status=503), 20, START])
     async with running(source, limiter=Limiter(burst=2, period=100)) as one:
         await one.until(25)
@@ -40,7 +42,9 @@ async def test_list_confirms_the_cache_and_ends_failures_of_lists() -> None:
 
 
 async def test_list_does_not_end_failures_of_watches() -> None:
-    """When a list succeeds after a failed watch, it should report recovery only once a watch works."""
+    """When a LIST succeeds after a failed watch, the reflector should not reset its failure count until a watch works
+    too.
+    """
     async with running(Source([START, [StreamBrokenError("x")], page("20", "b")])) as one:
         await one.until(5)
         assert one.store.calls[-1] == "all 20: b"

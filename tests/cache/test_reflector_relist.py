@@ -135,8 +135,8 @@ class SlowToOpen(Source):
 
 
 async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> None:
-    """When `relist` is called while a streaming list opens, it should wait for a later one, and not delay earlier
-    callers.
+    """When `relist` is called while a streaming list is already being opened, it should wait for the next streaming
+    list. An earlier `relist` call should still return as soon as the current one completes.
     """
     answers = [
         [item(name, version), final_bookmark(version), FOREVER] for name, version in zip("abc", "123", strict=True)

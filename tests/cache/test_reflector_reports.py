@@ -66,7 +66,9 @@ AILING = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
 async def test_new_cause_of_an_outage_is_logged_at_once(
     errors: list[Exception], said: list[int], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the cause of an outage changes, that should be logged at once, but not for ever if two causes take turns."""
+    """When the error changes during an outage, for example from a connection error to 403, the reflector should log the
+    new error at once, but rate-limit those lines if two errors keep alternating.
+    """
     async with running(Source([START, *errors, *HEALTHY_WATCHES])) as one:
         await one.until(10_000)
     assert [record.failures for record in caplog.records] == [*said, len(errors)]
@@ -154,7 +156,9 @@ async def test_programming_error_in_a_source_stops_the_reflector(bug: Exception,
 
 
 async def test_health_tracks_contact_and_consecutive_failures() -> None:
-    """When requests fail and succeed, health should know the last contact, the failures in a row, and the last error."""
+    """When requests fail and succeed, the reflector should track the number of consecutive failures, the last error,
+    and the time since it last heard from the server.
+    """
     no = ApiError("no", status=503)
     async with running(Source([no, no, 5, START, [10, Bookmark("11"), 50, no, FOREVER]])) as one:
         await one.until(0.5)

@@ -108,8 +108,8 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
 def test_list_requests_the_right_resource_version(
     lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool
 ) -> None:
-    """When a LIST is due, it should request the latest state or one that is not older, and version 0 only for an opt-in
-    first list.
+    """When `ReflectorState` prepares a LIST, it should request either the latest state or one not older than the cache.
+    It should use resourceVersion "0" only for the first LIST, and only with `consistent_first_list=False`.
     """
     state = ReflectorState("x", StreamingLists(enabled=False), consistent_first_list=consistent)
     lead_up(state)
@@ -119,7 +119,9 @@ def test_list_requests_the_right_resource_version(
 
 
 def test_empty_version_keeps_the_previous_one() -> None:
-    """When an event or a list has no resource version, it should keep the previous one, and accept any other string."""
+    """When an event, a bookmark or a list has an empty resource version, `ReflectorState` should keep its previous
+    version. It should accept any other value, even a lower number or "abc-7".
+    """
     state = synced("40")
     for version, after in [("", "40"), ("39", "39"), ("abc-7", "abc-7"), ("", "abc-7"), ("0", "0")]:
         state.advance(version)
@@ -173,8 +175,8 @@ REFUSALS = [
 def test_rejection_causes_a_list_only_if_that_can_help(
     phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool
 ) -> None:
-    """When a request is rejected, it should list only if that can help, and drop its version only if the server
-    rejected it.
+    """When a request fails, `ReflectorState` should choose a LIST next only if a LIST can help, and discard its
+    resource version only if the server rejected that version, for example with 410.
     """
     state = synced("40")
     assert state.on_error(phase, error, 0) is not delayed
@@ -186,7 +188,9 @@ def test_rejection_causes_a_list_only_if_that_can_help(
 
 @pytest.mark.parametrize("error", [UNAVAILABLE, OSError("refused")])
 def test_failed_first_list_is_always_retried(error: Exception) -> None:
-    """When there is no version yet, a LIST should follow each failure, however many there are."""
+    """When the first LIST fails 100 times, `ReflectorState` should retry it with backoff each time, because there is no
+    resource version to watch from.
+    """
     state = new("x")
     for _ in range(100):
         assert not state.on_error(Phase.LIST, error, 0)
@@ -207,8 +211,8 @@ def test_failed_first_list_is_always_retried(error: Exception) -> None:
     ],
 )
 def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: Phase, delayed: bool) -> None:
-    """When the server rejects streaming lists, it should list at once, and after other errors retry the stream a few
-    times.
+    """When a streaming list gets a status such as 400 or 403, `ReflectorState` should fall back to an ordinary LIST.
+    After a transient error such as 429 or 503, it should first try the streaming list up to three times.
     """
     state = new("x", streaming=True)
     assert state.next_phase(0) is Phase.STREAM
@@ -239,7 +243,9 @@ def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: P
     ],
 )
 def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase) -> None:
-    """When three streams fail and an ordinary list succeeds, it should stream again only if the cause was an outage."""
+    """When three streaming lists fail and an ordinary LIST succeeds, `ReflectorState` should use streaming for the next
+    relist only if the errors indicated an outage, such as 502 or a refused connection, but not a timeout.
+    """
     state = new(streaming=True)
     for _ in range(3):
         assert state.next_phase(0) is Phase.STREAM
@@ -251,7 +257,9 @@ def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase)
 
 
 def test_watch_gets_a_turn_after_a_failed_list() -> None:
-    """When the backoff after a failed list is long, it should still try a watch before it lists again."""
+    """When so much time has passed since a failed LIST that the next LIST is already due, `ReflectorState` should still
+    try one watch first.
+    """
     state = synced()
     for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
         state.on_error(phase, UNAVAILABLE, 0)
@@ -262,7 +270,9 @@ def test_watch_gets_a_turn_after_a_failed_list() -> None:
 
 @pytest.mark.parametrize(("between", "at_once"), [(BROKEN, True), (UNAVAILABLE, True), (LOST, False)])
 def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: bool) -> None:
-    """When a watch fails between two 410s, it should list at once, unless that failure required a list too."""
+    """When a watch gets a second 410 after an unrelated failure such as a 503, `ReflectorState` should relist without
+    backoff, unless that failure, such as an unreadable event, also required a relist.
+    """
     state = synced()
     state.on_error(Phase.WATCH, EXPIRED, 0)
     state.on_list("50", 0)
@@ -271,7 +281,9 @@ def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: 
 
 
 def test_repeated_410_backs_off_before_the_relist() -> None:
-    """When 410 comes again before a watch was healthy, each further LIST should take a step of the backoff."""
+    """When a second 410 arrives before any watch has run healthily, `ReflectorState` should back off before it relists,
+    instead of relisting at once as after the first 410.
+    """
     state = synced()
     assert state.on_error(Phase.WATCH, EXPIRED, 0)
     state.on_list("50", 0)
@@ -284,7 +296,9 @@ def test_repeated_410_backs_off_before_the_relist() -> None:
 
 @pytest.mark.parametrize("status", [400, 422])
 def test_malformed_watch_is_retried_without_a_list(status: int) -> None:
-    """When the server rejects watches as malformed, it should retry them without a LIST each time."""
+    """When every watch is rejected with 400 or 422, `ReflectorState` should relist after the first rejection, and then
+    retry only the watch for ten minutes.
+    """
     state = synced()
     refusal = ApiError("x", status=status)
     state.on_error(Phase.WATCH, refusal, 0)
@@ -308,8 +322,8 @@ def test_malformed_watch_is_retried_without_a_list(status: int) -> None:
 )
 @pytest.mark.parametrize("lived", [0.0, 60.0])
 def test_third_failed_watch_causes_a_list(error: Exception, lived: float) -> None:
-    """When watches fail without progress, it should list after three, list the latest state after six, and then only by
-    time.
+    """When watches keep failing without advancing the resource version, `ReflectorState` should relist after the third,
+    list the latest state after the sixth, and then not list again for ten minutes.
     """
     state = synced()
     for latest in (False, True):
@@ -332,7 +346,9 @@ def test_watch_is_retried_if_the_list_fails_too() -> None:
 
 @pytest.mark.parametrize("progress", ["moved", "late", "clean"])
 def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None:
-    """When a watch makes progress, delivers a late event or ends cleanly, it should reset the count of failed watches."""
+    """When a watch advances the resource version, delivers an event after its first second, or ends without an error,
+    `ReflectorState` should reset the count of failed watches that triggers a relist at three.
+    """
     state = synced()
     for _ in range(2):
         watched(state, 60.0, error=BROKEN)
@@ -358,7 +374,9 @@ def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None
     ids=["one", "two", "no permission", "no credentials"],
 )
 def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception], after: Phase) -> None:
-    """When requests fail for ten minutes, a LIST should be tried once, and again after as long."""
+    """When at least two watches have failed and no request has succeeded for ten minutes, `ReflectorState` should try
+    one LIST every ten minutes. Failures with 401 do not count.
+    """
     state = synced()
     for error in errors:
         state.on_error(Phase.WATCH, error, 0)
@@ -376,7 +394,9 @@ def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception]
 
 
 def test_watches_that_only_replay_events_cause_a_list() -> None:
-    """When each watch ends at once after repeating old events or adding only one, it should eventually list."""
+    """When every watch ends within a second, so that its events may be mere replays, `ReflectorState` should relist
+    after ten minutes, even if the resource version has advanced.
+    """
     for versions in ("", "41", ""), ("41", "42", "43"):
         state = synced()
         for version in versions:
@@ -385,7 +405,9 @@ def test_watches_that_only_replay_events_cause_a_list() -> None:
 
 
 def test_unreadable_event_causes_a_list() -> None:
-    """When no watch gets past an unreadable event, it should list, and list the latest state if that event recurs."""
+    """When a watch fails on an event that cannot be parsed, `ReflectorState` should relist. If the next watch fails at
+    the same resource version, it should list the latest state to get past that event.
+    """
     state = synced()
     assert watched(state, 0.0, heard=True, error=LOST) is Phase.LIST
     assert state.list_options() == NOT_OLDER
@@ -435,7 +457,8 @@ def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
 def test_silent_watches_cause_a_version_check(
     bookmarks_before: bool, watches: list[tuple[float, bool]], after: Phase, error: Exception | None
 ) -> None:
-    """When whole watches stay silent on a server that normally sends bookmarks, it should check the server's version.
+    """When a server has sent bookmarks before, but watches then stay silent for a whole watch timeout in total,
+    `ReflectorState` should query the server's resource version, to detect a restore from backup.
 
     Whether the server ended them or a proxy broke them; but then the third leads to a LIST, which tells more.
     """
@@ -497,7 +520,9 @@ def test_two_unfinished_streams_disable_streaming(caplog: pytest.LogCaptureFixtu
 
 
 def test_complete_stream_resets_the_count_of_unfinished_ones() -> None:
-    """When a streaming list was complete between two that were not, it should go on streaming."""
+    """When one streaming list breaks, the next completes, and a third breaks, `ReflectorState` should keep using
+    streaming lists, because the two failures were not consecutive.
+    """
     state = new("widgets", streaming=True)
     state.streams.on_opened()
     state.on_error(Phase.STREAM, BROKEN, 0)
@@ -517,7 +542,9 @@ def test_complete_stream_resets_the_count_of_unfinished_ones() -> None:
     [(Phase.LIST, "list"), (Phase.CHECK_VERSION, "list"), (Phase.WATCH, "watch"), (Phase.STREAM, "watch")],
 )
 def test_each_phase_maps_to_its_api_verb(phase: Phase, verb: str) -> None:
-    """When a request is counted in the metrics, it should use the API verb of its phase."""
+    """When `Phase.verb` labels a request in the metrics, it should be "list" for a LIST or a check of the server's
+    resource version, and "watch" for a WATCH or a streaming list.
+    """
     assert phase.verb == verb
 
 

@@ -18,7 +18,9 @@ def paused_at(now: float) -> Renewals:
 
 
 def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
-    """When a renewal gets a 410 from a server without bookmarks, it should pause renewals for an hour."""
+    """When a silent watch is reconnected as a precaution (a renewal) and gets 410 from a server that sends no
+    bookmarks, `Renewals` should disallow such reconnections for an hour.
+    """
     renewals = paused_at(100)
     assert not renewals.allowed(3699)
     assert renewals.allowed(3700)
@@ -26,7 +28,9 @@ def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
 
 @pytest.mark.parametrize(("now", "allowed"), [(PAUSE_SECONDS - 1, False), (PAUSE_SECONDS, True)])
 def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool) -> None:
-    """When a watch that was not renewed gets a 410, it should only extend a pause that is still in effect."""
+    """When an ordinary watch gets 410 while renewals (precautionary reconnections of silent watches) are paused,
+    `Renewals` should extend the pause. If the pause has already ended, it should not start a new one.
+    """
     renewals = paused_at(0)
     renewals.on_error("20", now, expired=True)
     assert renewals.allowed(PAUSE_SECONDS + 100) is allowed
@@ -34,7 +38,9 @@ def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool
 
 @pytest.mark.parametrize(("now", "allowed"), [(1, True), (300, True), (301, False)])
 def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
-    """When a renewal gets a 410 within five minutes of a bookmark, it should not pause renewals."""
+    """When a silent watch is reconnected as a precaution (a renewal) and gets 410 within five minutes of a bookmark,
+    `Renewals` should keep allowing such reconnections.
+    """
     renewals = Renewals()
     renewals.on_bookmark(0)
     renewals.on_renewal("10")
@@ -47,7 +53,9 @@ def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
     [(True, 297, False), (True, 298, True), (True, 302, True), (True, 303, False), (False, 900, True)],
 )
 def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float, allowed: bool) -> None:
-    """When a watch ends more than two seconds off its timeout, it should pause renewals only if it was a trial."""
+    """When a trial watch, which is left open to see whether the server honors `timeoutSeconds`, ends more than 2 s
+    early or late, `Renewals` should pause the reconnection of silent watches. An ordinary watch causes no pause.
+    """
     renewals = Renewals()
     renewals.on_broken_end(first_without_end=trial)
     renewals.on_clean_end(300, now)
@@ -59,7 +67,9 @@ def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float,
     [(1, WATCH_OVERDUE, True), (1, WATCH_OVERDUE + 1, False), (2, WATCH_OVERDUE + 1, True)],
 )
 def test_only_the_first_overdue_watch_starts_a_trial(watches: int, late: float, allowed: bool) -> None:
-    """When watches outlast their timeout and its grace period, it should suspend renewals only after the first."""
+    """When a watch outlasts its `timeoutSeconds` plus a grace period, the next watch should be left open even if it is
+    silent, as a trial of when the server ends it. A second overdue watch in a row should start no further trial.
+    """
     state, now = ReflectorState("widgets", StreamingLists(enabled=False)), 0.0
     state.on_list("10", now)
     for _ in range(watches):

@@ -96,7 +96,9 @@ TABLE = {
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
-    """When an object moves between valid, invalid and deleted, it should update the store, and notify as `TABLE` says."""
+    """When a watch event or a relist makes an object valid, invalid or deleted, the cache should update its contents,
+    and send handlers the notifications that `TABLE` lists for that transition.
+    """
     before, event, delivered, delivered_late = row
     bench = Bench()
     await bench.relist()
@@ -254,7 +256,9 @@ class Opaque:
     ],
 )
 def test_object_is_unchanged_only_with_equal_version_and_content(old: Item, new: Item, same: bool):
-    """When an object comes again, it should be unchanged only with the same non-empty version and content."""
+    """When an object is received again, `unchanged` should be true only if its resource version is the same and not
+    empty, and its content is the same too.
+    """
     assert unchanged(old, new) is same
 
 
@@ -262,7 +266,7 @@ def test_object_is_unchanged_only_with_equal_version_and_content(old: Item, new:
     ("one", "other", "same"), [("a", "b", False), ("a", "a", True), ("", "b", True), ("a", "", True)]
 )
 def test_only_differing_known_uids_mean_a_recreated_object(one: str, other: str, same: bool):
-    """When two UIDs are both known and differ, it should treat the object as recreated, and otherwise not."""
+    """When two states of an object have different UIDs, `is_recreated` should be true, unless either UID is empty."""
     assert is_recreated(good(obj("x", 1, one)).uid, good(obj("x", 2, other)).uid) is not same
 
 
@@ -284,7 +288,9 @@ async def test_unfinished_list_is_invisible():
 
 
 async def test_later_duplicate_in_a_list_wins():
-    """When pages bring one key twice, it should be one object, the later one."""
+    """When a LIST contains the same namespace/name several times, the cache should keep and deliver only the last
+    occurrence.
+    """
     bench = Bench()
     await bench.relist(good(obj("a", 1)), bad(obj("a", 2)), good(obj("a", 3)))
     assert bench.delivered() == [("add", "a 3", "initial")]
@@ -331,7 +337,9 @@ STEPS = st.lists(
 @pytest.mark.long
 @given(STEPS)
 def test_indexes_are_exact(steps: list):
-    """When objects come, change and go in any way, every index and namespace should hold exactly what a scan would find."""
+    """When random events, relists and new indexes are applied to the cache, every index, including the one by
+    namespace, should equal an index computed from scratch.
+    """
 
     async def main() -> None:
         bench, tags = Bench(), by_spec("tags")
@@ -385,7 +393,9 @@ async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.Monke
 
 
 async def test_duplicate_index_name_is_rejected():
-    """When an index of that name exists, a second should be refused and the first left alone."""
+    """When `add_index` is given the name of an existing index, it should raise ValueError and leave that index
+    unchanged.
+    """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
     await bench.relist(good(obj("a", tags=["x"])))
@@ -427,7 +437,9 @@ async def test_object_is_stored_although_its_index_function_fails(function: Call
 
 
 async def test_bug_of_an_index_function_does_not_flood_the_log(caplog: pytest.LogCaptureFixture):
-    """When an index function fails for every object, there should be one traceback per kind of error, and a count."""
+    """When an index function fails for every object, the cache should log one traceback per exception type, and after
+    that only the number of affected objects, at 10 and at 100.
+    """
     bench = Bench()
     bench.cache.add_index("broken", lambda one: one["spec"]["missing"] if one.name != "x" else 1 / 0)
     with caplog.at_level(logging.ERROR):
@@ -468,8 +480,8 @@ def fast_switching():
 
 
 async def test_readers_in_threads_see_a_consistent_store(fast_switching: None):
-    """When threads read while objects change and lists are replaced, none should see an exception, an object that is absent
-    for a moment, or half a list.
+    """When threads read the lister during watch events and relists, they should never get an unexpected exception, miss
+    an existing object, or see a partly applied relist.
     """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
@@ -667,7 +679,9 @@ def test_mapping_from_an_index_function_is_rejected() -> None:
 
 
 async def test_every_event_advances_the_cache_version():
-    """When any event or bookmark has a resource version, it should advance the cache's version, and otherwise not."""
+    """When a watch event or a bookmark arrives, the cache should adopt its resource version, unless that version is
+    empty.
+    """
     bench = Bench()
     await bench.relist(good(obj("a")))
     cache = bench.cache
@@ -685,14 +699,18 @@ async def test_every_event_advances_the_cache_version():
 
 @pytest.mark.parametrize("version", ["", "abc", "10a"])
 async def test_non_decimal_version_is_never_reached(version: str):
-    """When the server's resource versions are not decimal numbers, it should never report a version as reached."""
+    """When the cache's resource version is not a decimal number, such as "abc", `Cache.reached` should return False
+    instead of claiming that the cache has caught up with the requested version.
+    """
     bench = Bench()
     bench.cache.version = version
     assert not bench.cache.reached(1)
 
 
 async def test_event_without_a_key_makes_the_cache_incomplete():
-    """When an event of the stream has no usable key, the cache should be incomplete until the next list."""
+    """When a watch event has no readable namespace/name, the cache should count an unidentifiable object, which marks
+    the cache as incomplete, until the next relist.
+    """
     bench = Bench()
     await bench.relist(good(obj("a")))
     bench.cache.bookmark(Bookmark("5", unidentifiable=1))
@@ -719,7 +737,9 @@ async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.Monke
 
 
 async def test_waiters_are_woken_and_cleaned_up():
-    """When a condition becomes true, it should wake its waiters, and keep no record of a cancelled one."""
+    """When tasks wait in `Cache.wait` for different resource versions, the cache should wake each once its version is
+    reached, and keep no record of finished or cancelled waits.
+    """
     bench = Bench()
     cache = bench.cache
     await cache.wait(lambda: True)

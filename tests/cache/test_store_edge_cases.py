@@ -14,7 +14,9 @@ from tests.support import Bench, bad, by_spec, good, obj
 
 
 def test_object_of_another_type_counts_as_changed() -> None:
-    """When only one of two objects with the same version is a `KubeObject`, it should report a change."""
+    """When `unchanged` compares a raw `KubeObject` with a decoded object of another type, it should return False, even
+    if their resource versions are equal.
+    """
     raw = good(obj("a"))
     decoded = Item(raw.key, raw.uid, raw.resource_version, raw.labels, object())
     assert not unchanged(raw, decoded)
@@ -22,7 +24,9 @@ def test_object_of_another_type_counts_as_changed() -> None:
 
 
 async def test_list_counts_quarantined_and_unidentifiable_objects_as_undecodable() -> None:
-    """When a list has quarantined objects and objects without a key, it should count both in the metric."""
+    """When a LIST has one invalid object and two without a readable namespace/name, the cache should add three to the
+    metric of undecodable objects.
+    """
     bench = Bench()
     bench.cache.recorder = Mock()
     await bench.relist(bad(obj("a")), unidentifiable=2)
@@ -33,7 +37,9 @@ async def test_list_counts_quarantined_and_unidentifiable_objects_as_undecodable
 async def test_only_a_slow_index_of_a_running_informer_is_built_later(
     running: bool, slow: bool, built: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When an index is added, it should be built immediately unless the time slice expires and a task can continue."""
+    """When `add_index` is called on a filled cache, it should build the index before returning. Only if that would
+    block the event loop for too long and the informer is running should it finish in a background task.
+    """
     bench = Bench()
     await bench.relist(*(good(obj(f"widget-{number}")) for number in range(110)))
     monkeypatch.setattr(TimeSlice, "expired", lambda _: slow)
@@ -45,7 +51,9 @@ async def test_only_a_slow_index_of_a_running_informer_is_built_later(
 
 
 async def test_consecutive_events_wake_all_their_waiters() -> None:
-    """When a second event arrives before the first event's waiter has resumed, it should wake its own waiter too."""
+    """When two tasks wait for resource versions 1 and 2, and both events arrive before either task can run, the cache
+    should wake both tasks.
+    """
     cache = Bench().cache
     first = asyncio.create_task(cache.wait(lambda: cache.reached(1)))
     second = asyncio.create_task(cache.wait(lambda: cache.reached(2)))

@@ -37,7 +37,9 @@ def source() -> FakeListerWatcher:
 
 @pytest.mark.upstream("controller_test.go: HammerController", verdict="same")
 async def test_handler_and_store_converge_under_random_writes(source: FakeListerWatcher) -> None:
-    """When producers write at random while watches break and resyncs come, handler, store and server should end up equal."""
+    """When clients write at random while watches break and resyncs occur, the handler's view, the cache and the server
+    should end up with the same objects.
+    """
     randomly = random.Random(5)
     mirror: dict[str, str] = {}
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -92,7 +94,9 @@ async def test_handler_and_store_converge_under_random_writes(source: FakeLister
 
 @pytest.mark.upstream("controller_test.go: Update", verdict="same")
 async def test_updates_never_go_back_in_time(source: FakeListerWatcher) -> None:
-    """When objects are changed in many orders, updates should lead from a state to a later one, and deletes arrive."""
+    """When objects are created, updated and deleted in quick succession, `on_update` should never go from a newer state
+    to an older one, and `on_delete` should receive the final state.
+    """
     steps: Counter[tuple[str, str]] = Counter()
     deleted: list[str] = []
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -202,7 +206,9 @@ async def test_deletions_have_an_object() -> None:
     ids=["create", "delete all", "mixed"],
 )
 async def test_relist_updates_the_store_before_any_handler_call(before: str, after: str, expected: list[str]) -> None:
-    """When a relist changes much, deletes should come first, and the store be final at the first call."""
+    """When a relist finds deleted, changed and new objects, the informer should update the whole cache before it calls
+    any handler, and deliver the deletions first.
+    """
     found = [pod(letter.lower(), "2" if letter.isupper() else "1") for letter in after]
     source = Scripted([page("1", *pods(*before)), page("9", *found)])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -222,7 +228,9 @@ async def test_relist_updates_the_store_before_any_handler_call(before: str, aft
 
 @pytest.mark.upstream("controller_test.go: ResetWatch (2)", verdict="same")
 async def test_relist_after_410_delivers_ordinary_changes(source: FakeListerWatcher) -> None:
-    """When the watch breaks and history is lost, changes should arrive as updates and adds that are not initial."""
+    """When a watch gets 410 and the informer relists, handlers should receive the missed changes as ordinary updates
+    and adds, not flagged as part of the initial list.
+    """
     source.create("pod1", 1)
     async with running_informer(source) as (_, delivered):
         with source.cluster.drop_events():
@@ -287,7 +295,9 @@ async def two_kinds(server: FakeApiServer) -> FakeApiServer:
 )
 @pytest.mark.upstream("wait_test.go: SyncResult (3)", verdict="same")
 async def test_sync_error_names_the_unsynced_informers(two_kinds: FakeApiServer) -> None:
-    """When some informers are synced and some not, waiting should name those that are not, in order, with the cause."""
+    """When `InformerFactory.wait_for_sync` times out, its SyncError should name each unsynced informer, in sorted
+    order, and say why it has not synced.
+    """
     async with two_kinds.api_client() as api, InformerFactory(api) as factory:
         await factory.wait_for_sync(timeout=0)  # nothing to wait for
         two_kinds.faults.add(match("list", PODS), faults.status_answer(500, "InternalError", "no pods"), times=None)
@@ -332,7 +342,9 @@ async def test_cancelled_wait_does_not_stop_the_sync(source: FakeListerWatcher) 
 @pytest.mark.upstream("controller-runtime: priorityqueue_test.go, controller_test.go: CacheSyncTimeout", verdict="same")
 @pytest.mark.upstream("controller-runtime: priorityqueue_test.go, controller_test.go: start twice", verdict="same")
 async def test_sync_timeout_and_second_start_raise(source: FakeListerWatcher) -> None:
-    """When a cache does not sync in time, that should be an error; so should a second start."""
+    """When an informer does not sync in time, `wait_for_sync` should raise SyncError. Starting the informer a second
+    time should raise RuntimeError.
+    """
     source.fail_lists(*[ApiError("down", status=503)] * 100)
     async with running_informer(source, sync=False) as (informer, _):
         with pytest.raises(SyncError, match="waited 120 s"):
@@ -349,7 +361,9 @@ async def test_sync_timeout_and_second_start_raise(source: FakeListerWatcher) ->
 )
 @pytest.mark.upstream("controller-runtime: cache_test.go: not-started error", verdict="same")
 async def test_informer_added_later_starts_at_once(two_kinds: FakeApiServer) -> None:
-    """When an informer is asked for while others run, it should start at once; before its sync, reads are errors."""
+    """When a running `InformerFactory` is asked for a new informer, it should start that informer at once. Reads from
+    its lister should raise NotSyncedError until it has synced.
+    """
     two_kinds.create(NODES, {"metadata": {"name": "n"}})
     async with two_kinds.api_client() as api, InformerFactory(api) as factory:
         factory.informer(PODS)
@@ -470,7 +484,9 @@ async def test_informer_syncs_however_the_server_streams(server: FakeApiServer, 
     reason="a single informer ends with its own `async with`, and a new one takes its place; those of a factory live as long as it does, so nobody reads a cache that somebody else has ended",
 )
 async def test_source_can_be_reused_by_a_new_informer(source: FakeListerWatcher) -> None:
-    """When an informer has ended, another one over the same source should begin with what is there then."""
+    """When an informer has stopped, a new informer should be able to reuse its ListerWatcher and sync to the current
+    objects.
+    """
     source.create("a")
     async with running_informer(source) as (first, _):
         assert names(first) == ["a"]

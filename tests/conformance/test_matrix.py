@@ -9,17 +9,23 @@ from .marks import Mark, Row, marks, read_marks, rows
 
 
 def test_every_row_of_the_matrix_has_a_test() -> None:
-    """When the conformance matrix is compared with the tests' markers, it should have no unmatched row or marker."""
+    """When the matrix of upstream test cases is compared with our `@pytest.mark.upstream` marks, no row should lack a
+    required test, and no mark should lack a row.
+    """
     assert problems(rows(), marks()) == []
 
 
 def test_the_page_is_up_to_date() -> None:
-    """When rows or marks change, the page should be generated anew: python -m tests.conformance.generate --write."""
+    """When the conformance page is generated from the matrix of upstream test cases and our `upstream` marks, it should
+    equal the committed page. To update it, run `python -m tests.conformance.generate --write`.
+    """
     assert PAGE.read_text() == page(rows(), marks())
 
 
 def test_parsed_marks_equal_those_that_pytest_collects(request: pytest.FixtureRequest) -> None:
-    """When pytest has collected a marked test, the marks read from its source should be the same."""
+    """When pytest collects a test with `@pytest.mark.upstream`, the generator of the conformance page should find the
+    same mark by parsing the test's source.
+    """
     read = {(mark.test, mark.row, mark.verdict, mark.reason) for mark in marks()}
     collected = {
         (

@@ -145,7 +145,9 @@ async def test_pending_change_is_delivered_before_a_relisted_state(source: FakeL
     reason="not always but past `max_backlog`: until then a handler gets every state",
 )
 async def test_overloaded_handler_receives_only_the_newest_state(source: FakeListerWatcher) -> None:
-    """When more is pending than `max_backlog`, the handler should get the newest state once, in the place of the first."""
+    """When more than `max_backlog` changes are pending for a slow handler, the informer should merge each object's
+    changes into one with the newest state, at the queue position of the first.
+    """
     async with slowly(source, max_backlog=1) as slow:
         source.create("foo", 10)
         source.create("bar", 1)
@@ -166,7 +168,9 @@ async def test_overloaded_handler_receives_only_the_newest_state(source: FakeLis
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: replaceWithDeleteDeltaIn", verdict="same")
 async def test_relist_does_not_repeat_a_delete(source: FakeListerWatcher) -> None:
-    """When an object was deleted and a relist brings another one, that should be one delete and one add."""
+    """When a watch has delivered the deletion of one object and a relist then finds a new object, the handler should
+    receive the add, and no second deletion.
+    """
     source.create("foo1")
     async with running_informer(source) as (_, delivered):
         source.delete("foo1")
@@ -237,7 +241,9 @@ async def _known_and_updated(slow: Slow) -> None:
 async def test_pending_object_missing_from_a_relist_is_deleted_once(
     source: FakeListerWatcher, scenario: Callable[[Slow], Any], expected: list[str]
 ) -> None:
-    """When an object waits for a slow handler and a relist lacks it, it should be deleted exactly once, in its last state."""
+    """When an object's add is still queued for a slow handler and a relist no longer finds the object, the handler
+    should receive the add and then exactly one deletion, with the last known state.
+    """
     async with slowly(source) as slow:
         await scenario(slow)
         assert await slow.open() == expected
@@ -293,7 +299,9 @@ async def test_relist_delivers_deletes_first() -> None:
     reason="the key stands beside the value (`Item.key`, `Deleted.key`), so no function has to find it, also where a deletion has no last object",
 )
 async def test_items_and_deletions_carry_their_key() -> None:
-    """When objects and deletions come from a source, each should carry its key, with and without a value."""
+    """When a ListerWatcher yields an object or a deletion, the event should carry the namespace/name key, so that even
+    a deletion without the object's final state removes the object from the cache.
+    """
     assert pod("a", "1").key == gone("a", "2").key == "default/a"
     assert Deleted("default/a", "u-a", "2", None).key == "default/a"
     assert FakeListerWatcher(NODES).create("n").key == "n"
@@ -468,7 +476,9 @@ async def test_object_without_a_key_does_not_block_the_others(server: FakeApiSer
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ReplaceAtomic (4)", verdict="same")
 async def test_relist_replaces_the_store_atomically() -> None:
-    """When relists replace all objects, every look at the store should see one list in full, with its version."""
+    """When relists replace all objects, a handler that reads the lister should always see all objects of one LIST,
+    never a mix of two.
+    """
     source = Scripted([page(str(n), *(pod(f"p{n}-{i}", str(n)) for i in range(50))) for n in range(1, 5)])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     looks: list[tuple[int, set[str]]] = []

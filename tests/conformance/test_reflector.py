@@ -169,7 +169,9 @@ async def test_handler_error_does_not_stop_resyncs(caplog: pytest.LogCaptureFixt
 )
 @pytest.mark.parametrize("seconds", [0.0, 0.01], ids=["at once", "after 10 ms"])
 async def test_empty_watches_count_as_failures(seconds: float) -> None:
-    """When streams end at once without an event, each should be closed and count as a failure, and three lead to a LIST."""
+    """When watches end immediately without an event, the informer should close each, count it as a failure, and relist
+    after the third.
+    """
     source = Scripted([page("1")], [[seconds]] * 3)
     async with running_informer(source) as (informer, _):
         await asyncio.sleep(0.5)
@@ -243,7 +245,9 @@ async def test_watch_requests_a_timeout_of_300_to_600_seconds(server: FakeApiSer
 
 @pytest.mark.upstream("reflector_test.go: ReplacesStoreOnUnsafeDelete", verdict="same")
 async def test_storage_read_error_causes_a_relist() -> None:
-    """When the server says inside the stream that it cannot read an object any more, a LIST should show what is gone."""
+    """When a watch fails with StorageReadError, the informer should relist, and deliver a deletion for the object that
+    the server no longer lists.
+    """
     unreadable = ApiError("object foo could not be read", status=500, reason="StorageReadError")
     source = Scripted(
         [page("3", *pods("a", "b", "c")), page("5", *pods("a", "b", "c"))], [[pod("foo", "4"), unreadable]]
@@ -288,7 +292,9 @@ async def test_streaming_list_continues_as_the_watch(server: FakeApiServer) -> N
 @pytest.mark.upstream("reflector_test.go: ListAndWatch: streaming list off", verdict="same")
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: gate off", verdict="same")
 async def test_watch_starts_at_the_version_of_the_list(server: FakeApiServer) -> None:
-    """When the list is not streamed, a LIST of version 0 should be followed by a WATCH from the list's version."""
+    """When an informer starts without a streaming list, it should LIST the latest state, and then WATCH from the
+    resource version of that list.
+    """
     server.create(PODS, {"metadata": {"name": "foo"}})
     version = server.resource_version
     async with server.api_client() as api, running_informer(ApiListerWatcher(api, PODS)):
@@ -335,7 +341,9 @@ async def test_store_matches_the_server_after_each_error() -> None:
 @pytest.mark.upstream("reflector_test.go: ListAndWatchInitConnBackoff", verdict="same")
 @pytest.mark.parametrize("times", [5, 40])
 async def test_refused_connections_back_off_exponentially(times: int) -> None:
-    """When the connection is refused again and again, delays should double up to the longest; a LIST is tried in ten minutes."""
+    """When watch connections are refused repeatedly, the reflector should double its retry delay up to 30 s, and try a
+    LIST after ten minutes.
+    """
     source = Scripted(watches=[ConnectionRefusedError("refused")] * times)
     async with reflecting(source):
         await asyncio.sleep(40 * 30)
@@ -385,7 +393,9 @@ async def test_429_on_a_watch_causes_no_relist() -> None:
     reason="there is no window after which a LIST follows (upstream's is 0 by default, so it lists at once): each InternalError takes a step of the backoff; a LIST follows the third and the sixth watch in a row that brought nothing, then one each ten minutes, since it costs a struggling server most",
 )
 async def test_internal_errors_restart_the_watch_with_backoff() -> None:
-    """When every stream ends with an InternalError, watches should be opened again with growing delays, and few LISTs come."""
+    """When every watch ends with an InternalError, the reflector should reopen the watch with exponential backoff, and
+    relist only three times in 20 minutes.
+    """
     source = Scripted(watches=[[1.0, INTERNAL]] * 31)
     async with reflecting(source):
         await asyncio.sleep(1200)
@@ -406,7 +416,9 @@ async def test_internal_errors_restart_the_watch_with_backoff() -> None:
     reason="the page size is no knob: always 500",
 )
 async def test_all_pages_use_the_same_limit() -> None:
-    """When a list comes in pages, each should be asked for with the same limit, and all objects be in the store."""
+    """When a LIST is paginated, the informer should request every page with `limit=500`, and cache the objects of all
+    pages.
+    """
     letters = "abcdefghij"
     source = Scripted(
         [
@@ -422,7 +434,7 @@ async def test_all_pages_use_the_same_limit() -> None:
 
 @pytest.mark.upstream("reflector_test.go: NotPaginatingNotConsistentReads", verdict="same")
 async def test_list_at_a_version_has_no_limit() -> None:
-    """When a list is asked for at a known version, it should have no limit."""
+    """When the informer relists at a specific resource version, it should send no `limit` parameter."""
     source = Scripted([page("10")], [[BROKEN]])
     async with running_informer(source):
         await asyncio.sleep(5)
@@ -435,7 +447,9 @@ async def test_list_at_a_version_has_no_limit() -> None:
     reason="they are pages of the newest state: a limit beside a version brings exactly the state that the cache has",
 )
 async def test_pages_at_first_mean_pages_later() -> None:
-    """When the first LIST came in pages, a later one should have a limit as well, and so no version."""
+    """When the first LIST had several pages, a relist should be paginated too, with `limit=500` and an empty resource
+    version.
+    """
     source = Scripted([page("10", *pods("a"), token="C1"), page("10", *pods("b"))], [[BROKEN]])
     async with running_informer(source):
         await asyncio.sleep(5)
@@ -455,7 +469,7 @@ async def test_second_list_asks_for_the_version_reached() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ExpiredExactResourceVersion", verdict="same")
 async def test_expired_version_lists_the_latest_state_at_once() -> None:
-    """When the version of a LIST has expired, the newest state should be asked for at once."""
+    """When a relist at a specific resource version gets 410, the informer should list the latest state without delay."""
     source = Scripted([page("10", *pods(*"abcd")), EXPIRED, page("11", *pods(*"abcdefgh"))], [[BROKEN]])
     async with running_informer(source) as (informer, _):
         await asyncio.sleep(5)
@@ -498,7 +512,9 @@ async def test_expired_continue_tokens_end_in_an_unpaginated_list() -> None:
     reason="the first such answer is met at once, as upstream; each further one before a watch has proved healthy takes a step of the backoff",
 )
 async def test_too_large_version_lists_the_latest_state() -> None:
-    """When the server says in any of its wordings that it is behind our version, the newest state should be asked for."""
+    """When a LIST fails with "Too large resource version", whether the Status says so in its message or in a cause, the
+    reflector should list the latest state instead.
+    """
     by_cause = ApiError("x", status=504, reason="Timeout", causes=[{"reason": "ResourceVersionTooLarge"}])
     by_cause_text = ApiError("x", status=504, reason="Timeout", causes=[{"message": "Too large resource version"}])
     by_text = ApiError("Too large resource version: 40, current: 39", status=504, reason="Timeout")

@@ -39,7 +39,9 @@ def ignore(_: object) -> None:
 @pytest.mark.upstream("shared_informer_test.go: Indexer", verdict="same")
 @pytest.mark.upstream("index_test.go: GetIndexFuncValues, MultiIndexKeys", verdict="same")
 async def test_indexes_work_whenever_they_are_added(source: FakeListerWatcher) -> None:
-    """When indexes are added before the start and while it runs, both should hold what is there and follow changes."""
+    """When one index is added before the informer starts and another while it runs, both should cover the existing
+    objects, and reflect later updates and deletions.
+    """
     source.create("a", {"n": [1, 2]}, labels={"team": "red"})
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     team = informer.add_index("team", lambda obj: [obj.metadata.labels["team"]])
@@ -145,7 +147,9 @@ async def test_handler_added_during_the_start_misses_nothing(source: FakeListerW
     reason="there are no setters: the configuration is one frozen value, given when the informer is made",
 )
 async def test_configuration_is_frozen(source: FakeListerWatcher) -> None:
-    """When somebody tries to change the options, it should be an error; a running informer has no setter for them."""
+    """When a field of `InformerOptions` is assigned, it should raise FrozenInstanceError. `SharedInformer` should have
+    no setter methods either.
+    """
     options = InformerOptions(max_backlog=5)
     async with running_informer(source):
         with pytest.raises(FrozenInstanceError):
@@ -215,7 +219,9 @@ async def test_rejected_list_is_reported(source: FakeListerWatcher, caplog: pyte
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerTransformer", verdict="same")
 @pytest.mark.upstream("controller_test.go: TransformingInformer", verdict="same")
 async def test_handlers_see_decoded_objects(source: FakeListerWatcher) -> None:
-    """When a decoder is given, adds, updates (with the old object), deletes and the store should show its values."""
+    """When a `decode` function is given, the lister and all handler calls should provide decoded objects, including the
+    old object of an update.
+    """
     source.create("a", 1)
 
     def decode(obj: KubeObject) -> str:
@@ -239,7 +245,9 @@ async def test_handlers_see_decoded_objects(source: FakeListerWatcher) -> None:
 async def test_handler_exception_is_logged_and_isolated(
     source: FakeListerWatcher, caplog: pytest.LogCaptureFixture, count: int
 ) -> None:
-    """When a handler raises, that should be logged once under its name, and it and the others go on."""
+    """When a handler raises the same type of exception for every object, the informer should log one error with the
+    handler's name, and keep delivering changes to all handlers.
+    """
     for number in range(count):
         source.create(f"p{number}")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -306,7 +314,9 @@ async def test_function_registered_twice_is_called_twice(source: FakeListerWatch
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerHandlerAbuse", verdict="same")
 async def test_handler_misses_nothing_while_others_come_and_go(source: FakeListerWatcher) -> None:
-    """When handlers are added and removed all the time while events flow, a steady one should miss nothing."""
+    """When handlers are constantly added and removed while an object is updated, a handler that stays registered should
+    receive every update in order.
+    """
     stop = asyncio.Event()
 
     async def come_and_go(informer: SharedInformer[KubeObject]) -> None:
@@ -351,7 +361,9 @@ async def test_stopped_informer_rejects_adding_but_not_removing_a_handler(source
     verdict="same",
 )
 async def test_late_handler_syncs_after_its_initial_calls(source: FakeListerWatcher) -> None:
-    """When a handler is added late, it should be synced once its calls for what was there have returned, and no sooner."""
+    """When a handler is added to a synced informer, its `has_synced` should become true only after its `on_add` calls
+    for the existing objects have returned.
+    """
     source.create("pod1")
     async with running_informer(source) as (informer, _):
         gate, delivered = asyncio.Event(), list[str]()
@@ -425,7 +437,7 @@ async def test_removal_waits_for_the_running_call(source: FakeListerWatcher, fai
 @pytest.mark.upstream("shared_informer_test.go: ShutDownEventHandler_Lifecycles (3)", verdict="same")
 @pytest.mark.parametrize("when", ["never started", "added early", "added late"])
 async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatcher, when: str) -> None:
-    """When a handler is removed at any time of its life, that should return at once when it is idle."""
+    """When a handler has no call in progress, `remove` should return at once, whether or not the informer has started."""
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     early = informer.add_handler(on_add=ignore)
@@ -444,7 +456,9 @@ async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatc
 
 @pytest.mark.upstream("util/workqueue: *_test.go: queue: GarbageCollection", verdict="same")
 async def test_deleted_object_is_freed_after_it_is_handled() -> None:
-    """When an object was deleted, its handler is done and the next change has come, nothing should refer to it any more."""
+    """When handlers have processed an object's deletion and one later change, the informer should hold no reference to
+    the deleted object.
+    """
 
     class Value:
         name = "value"

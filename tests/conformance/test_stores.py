@@ -39,7 +39,9 @@ def source() -> FakeListerWatcher:
 @pytest.mark.upstream("store_test.go: Cache, CacheWithTransformer, Index", verdict="same")
 @pytest.mark.parametrize("transformed", [False, True])
 async def test_reads_reflect_every_change(source: FakeListerWatcher, transformed: bool) -> None:
-    """When objects are added, updated, deleted and replaced, get, list and index should follow."""
+    """When objects are added, updated, deleted or replaced by a relist, `lister.get`, `lister.list` and index lookups
+    should reflect each change.
+    """
 
     def decode(obj: KubeObject) -> tuple[str, object]:
         return obj.name, obj["spec"]
@@ -89,7 +91,9 @@ def test_index_value_disappears_with_its_last_object() -> None:
 
 @pytest.mark.upstream("thread_safe_store_test.go: ThreadSafeStoreIndexingFunctionsWithMultipleValues", verdict="same")
 def test_object_is_found_under_each_index_value() -> None:
-    """When objects have several values, with some twice, a look-up should find exactly those that have it now."""
+    """When an index function returns several values per object, possibly with duplicates, the index should map each
+    value to exactly the objects that currently have that value.
+    """
     randomly = random.Random(3)
     cache: Cache[KubeObject] = Cache()
     cache.add_index("letters", lambda obj: obj["spec"]["letters"])
@@ -114,7 +118,9 @@ def test_object_is_found_under_each_index_value() -> None:
 
 @pytest.mark.upstream("listers_test.go, dynamiclister/lister_test.go: ListAll (3)", verdict="same")
 def test_selector_filters_a_large_cache() -> None:
-    """When a tenth of a large cache has a label, a selector should find that tenth, all, or none."""
+    """When 2,000 of 20,000 cached objects have a label, `Lister.list` should return those 2,000 for a matching
+    selector, all objects without a selector, and none for a selector that matches nothing.
+    """
     cache: Cache[int] = Cache()
     for number in range(20_000):
         labels = {"tenth": "yes"} if number % 10 == 0 else {}
@@ -131,7 +137,9 @@ def test_selector_filters_a_large_cache() -> None:
 @pytest.mark.upstream("listers_test.go, dynamiclister/lister_test.go: dynamiclister (4)", verdict="same")
 @pytest.mark.parametrize("resource", [PODS, NODES], ids=str)
 async def test_reading_a_missing_object_raises(resource: Resource) -> None:
-    """When namespaced or cluster-scoped objects are read by name or listed, what is missing should be an error."""
+    """When a namespaced or cluster-scoped object is not cached, `Lister.get` should raise NotFoundError, whereas
+    `Lister.list` of an empty namespace should return an empty list.
+    """
     source = FakeListerWatcher(resource)
     source.create("a", namespace="red")
     if resource.namespaced:
@@ -155,7 +163,9 @@ async def test_reading_a_missing_object_raises(resource: Resource) -> None:
 )
 @pytest.mark.upstream("controller-runtime: cache_test.go: deep copy unless disabled", verdict="same")
 async def test_reader_cannot_modify_what_others_see(source: FakeListerWatcher) -> None:
-    """When a reader changes what it got, no other reader should see it; the object itself cannot be changed."""
+    """When a caller mutates the `spec` that it read from a cached object, the cached object should stay unchanged.
+    Assigning to the object's attributes or labels should raise an error.
+    """
     source.create("a", {"n": [1]}, labels={"x": "y"})
     async with running_informer(source) as (informer, _):
         first = informer.lister.get("a", namespace="default")
@@ -177,8 +187,8 @@ async def test_reader_cannot_modify_what_others_see(source: FakeListerWatcher) -
     reason="no overlay of one's own writes, which then has to be reconciled with the cache: `wait_for_version` waits until the cache itself has the write",
 )
 async def test_wait_for_version_reads_the_callers_write(source: FakeListerWatcher) -> None:
-    """When a writer waits for the version of its write, it should read that state or a newer one, and no deleted
-    object.
+    """When a client passes the resource version of its own write to `wait_for_version`, the lister should then return
+    that state or a newer one, or raise NotFoundError if the object has since been deleted.
     """
     async with running_informer(source) as (informer, _):
 
@@ -260,7 +270,9 @@ class Controller:
 def test_every_callable_gets_a_readable_handler_name(
     source: FakeListerWatcher, function: object, given: str, expected: str
 ) -> None:
-    """When a handler is any kind of callable, it should have a readable name, and a given one goes first."""
+    """When `add_handler` is given a function, method, callable object, partial or lambda, it should derive a readable
+    handler name such as "Controller.method", unless `name=` is given.
+    """
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     assert informer.add_handler(on_add=function, name=given).name == expected  # type: ignore[arg-type]
 
@@ -270,7 +282,9 @@ def test_every_callable_gets_a_readable_handler_name(
 )
 @pytest.mark.parametrize(("namespace", "name", "key"), [("ns", "n", "ns/n"), ("", "n", "n")])
 async def test_key_round_trips_to_namespace_and_name(namespace: str, name: str, key: str) -> None:
-    """When namespace and name are joined to a key, it should lead back to them."""
+    """When `make_key` builds a cache key ("ns/n", or "n" without a namespace), the key should equal `KubeObject.key`,
+    and the store should derive the original namespace from it.
+    """
     assert make_key(namespace, name) == key
     state: State[None] = State()
     state.put(Item(key, "", "1", {}, None))
@@ -284,8 +298,8 @@ async def test_key_round_trips_to_namespace_and_name(namespace: str, name: str, 
     reason="one generic API, so there is no untyped layer to convert to, and no filtering handler: a filter is an `if` in the handler, or a selector",
 )
 async def test_callbacks_receive_typed_objects(source: FakeListerWatcher) -> None:
-    """When objects are decoded into a type, it should pass that type to every callback, and require at least one
-    callback.
+    """When `decode` converts objects to a custom class, `on_add` and `on_delete` should receive instances of that
+    class. `add_handler` without any callback should raise TypeError.
     """
 
     class Size(int):
@@ -318,7 +332,7 @@ async def test_callbacks_receive_typed_objects(source: FakeListerWatcher) -> Non
 
 
 async def test_no_registry_means_no_metrics(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When there is no registry, nothing should be published anywhere."""
+    """When an informer is given no Prometheus registry, it should register no metrics in the default registry."""
     default = CollectorRegistry()  # managers of earlier tests have used the real one
     monkeypatch.setattr("prometheus_client.REGISTRY", default)
     monkeypatch.setattr("prometheus_client.registry.REGISTRY.register", default.register)

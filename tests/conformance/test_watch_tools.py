@@ -100,7 +100,9 @@ async def test_failed_watch_resumes_without_duplicates(server: FakeApiServer, tr
 
 
 async def test_short_watches_deliver_each_event_once() -> None:
-    """When streams bring one event each and close, all events should arrive once, whatever their versions look like."""
+    """When every watch delivers one event and closes, the informer should resume from that event's resource version and
+    deliver each event once, even if the versions decrease or are not numbers.
+    """
     versions = ["2", "5", "900", "31", "abc", "7"]
     source = Scripted(watches=[[pod(f"p{version}", version), 2.0] for version in versions])
     async with running_informer(source) as (_, delivered):
@@ -149,7 +151,9 @@ def removed(change: Change[KubeObject]) -> bool:
     "case", ["in order", "same change", "there already", "timeout", "error", "end", "never synced"]
 )
 async def test_changes_can_be_used_to_wait_for_conditions(source: FakeListerWatcher, case: str) -> None:
-    """When a program waits for conditions by iterating over changes, each should be met in order, or time be up."""
+    """When a caller iterates over `informer.changes()` to wait for a sequence of conditions, such as added, updated and
+    deleted, it should see them met in order. A timeout, an exception or the informer's stop should end the wait.
+    """
     if case == "there already":
         source.create("a", 2)
     if case == "never synced":
@@ -191,7 +195,9 @@ async def test_changes_can_be_used_to_wait_for_conditions(source: FakeListerWatc
 
 @pytest.mark.upstream("tools/watch/informerwatcher_test.go: InformerWatcherDeletedFinalStateUnknown", verdict="same")
 async def test_relist_reports_an_object_deleted_during_an_outage() -> None:
-    """When the watch has expired and the new list is empty, the stream should bring a deletion with the last known object."""
+    """When a watch gets 410 and the relist is empty, `informer.changes()` should yield a deletion with the last known
+    state of the object.
+    """
     expired = ApiError("gone", status=410, reason="Gone")
     source = Scripted([page("1", *pods("a")), page("10")], [[expired], [SILENCE]])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -212,8 +218,8 @@ async def test_relist_reports_an_object_deleted_during_an_outage() -> None:
 
 @pytest.mark.upstream("testing/fake_controller_source_test.go: RCNumber, ResetWatch", verdict="same")
 async def test_fake_source_replays_history_until_it_is_compacted(source: FakeListerWatcher) -> None:
-    """When the fake source is watched from an old version, it should replay later events, or reject the watch after a
-    reset.
+    """When `FakeListerWatcher` is watched from an old resource version, it should replay the later events, or reject
+    the watch as expired once `compact` has been called.
     """
     start = source.cluster.resource_version
     for name in ("a", "b", "c"):

@@ -68,7 +68,9 @@ TOO_MANY = ApiError("slow down", status=429, reason="TooManyRequests")
     ],
 )
 async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expected: list[str]) -> None:
-    """When streaming lists are enabled, it should try one and fall back to a LIST if needed, and otherwise only LIST."""
+    """When `initial_list` is "stream" or "auto", the informer should try a streaming list, and fall back to a LIST if
+    the server rejects it. With "list", it should send a LIST straight away.
+    """
     stream: list[Step] = [pod("a", "1"), final_bookmark("1"), SILENCE]
     watches = {"list": [], "stream": [stream], "auto": [stream]}[initial_list] if can_stream else [INVALID]
     source = Scripted([page("1", *pods("a"))], watches)
@@ -86,7 +88,9 @@ async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expec
 async def test_silent_streaming_list_falls_back_with_a_warning(
     caplog: pytest.LogCaptureFixture, initial_list: str, seconds: float
 ) -> None:
-    """When a stream goes silent before its final bookmark, it should warn once and list; silence after it is allowed."""
+    """When a streaming list goes silent before its initial-events-end bookmark, the informer should log one warning and
+    fall back to a LIST. Silence on the subsequent watch should cause no warning.
+    """
     source = Scripted([page("1", *pods("a"))], [[1.0, pod("a", "1"), SILENCE]])
     async with running_informer(source, initial_list=initial_list, sync=False) as (informer, _):
         await asyncio.sleep(seconds)
@@ -106,7 +110,9 @@ async def test_silent_streaming_list_falls_back_with_a_warning(
     ids=["no events", "added only", "added and mark"],
 )
 async def test_broken_stream_resumes_only_from_its_final_bookmark(steps: Sequence[Step], version: str) -> None:
-    """When a streaming list breaks, it should resume from the version of its final bookmark, or without one start over."""
+    """When a streaming list breaks, the next streaming list should request the resource version of the
+    initial-events-end bookmark if that had arrived, and otherwise the latest state.
+    """
     source = Scripted(watches=[steps, [final_bookmark("3"), SILENCE]])
     async with running_informer(source, initial_list="stream", sync=False):
         await asyncio.sleep(5)
@@ -248,7 +254,9 @@ async def test_410_causes_a_new_streaming_list() -> None:
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: annotation value false", verdict="same")
 @pytest.mark.parametrize(("value", "synced"), [("true", True), ("false", False), ("True", False), ("", False)])
 async def test_only_the_annotation_true_ends_a_streaming_list(server: FakeApiServer, value: str, synced: bool) -> None:
-    """When the annotation of a bookmark is not "true", the list should not be taken for complete."""
+    """When a bookmark's `k8s.io/initial-events-end` annotation is anything but "true", even "True", the informer should
+    not treat the streaming list as complete.
+    """
     script = Script(line("ADDED", tree("p1", "1")), line("BOOKMARK", mark("2", value)), End.STALL)
     server.faults.add(match("watch", PODS), script)
     async with (
@@ -266,7 +274,9 @@ async def test_only_the_annotation_true_ends_a_streaming_list(server: FakeApiSer
 )
 @pytest.mark.parametrize("transformed", [False, True])
 async def test_listing_and_streaming_give_equal_stores(transformed: bool) -> None:
-    """When the same objects are listed and streamed, transformed or not, both stores should be equal."""
+    """When one informer loads objects with a LIST and another with a streaming list, both should cache and deliver the
+    same objects, with or without a `decode` function.
+    """
     stores = []
     for initial_list in ("list", "stream"):
         source = FakeListerWatcher(PODS)
@@ -290,7 +300,9 @@ async def test_listing_and_streaming_give_equal_stores(transformed: bool) -> Non
 )
 @pytest.mark.parametrize("pages", [0, 1, 2, 3])
 async def test_list_of_any_number_of_pages_is_complete(pages: int) -> None:
-    """When a list has none to three pages, it should be complete, and count as paged from two on."""
+    """When the first LIST is empty or has up to three pages, the informer should cache all its objects, and paginate
+    the next LIST only if the first had at least two pages.
+    """
     answers = [page("5", pod(f"p{n}", "1"), token=f"C{n}" if n < pages else "") for n in range(1, pages + 1)]
     source = Scripted([*(answers or [page("5")]), page("6")], [[BROKEN]])
     async with running_informer(source) as (informer, _):

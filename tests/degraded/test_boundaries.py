@@ -29,7 +29,7 @@ async def listed(*items, **arguments):
 
 
 async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
-    """When max_bytes is 0, it should quarantine objects and keep none of their JSON."""
+    """When a `Quarantine` has `max_bytes=0`, it should still record invalid objects, but keep none of their JSON."""
     quarantine = Quarantine(max_bytes=0)
     await listed(bad("a"), quarantine=quarantine)
     assert quarantine["team-a/a"].content.raw is None
@@ -37,7 +37,9 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
 
 
 async def test_quarantine_claimed_without_counts_reports_that_all_objects_are_invalid():
-    """When a wrapper claims a quarantine without counting rejections, it should still report that all are invalid."""
+    """When `Quarantine.claim` is called without the optional counter of rejection causes, and a list has no valid
+    object, `Quarantine.failure` should still say that all objects are invalid.
+    """
     quarantine = Quarantine()
     quarantine.claim(WIDGETS)
     for name in "ab":
@@ -47,14 +49,18 @@ async def test_quarantine_claimed_without_counts_reports_that_all_objects_are_in
 
 
 async def test_quarantine_recognizes_only_the_same_version_of_an_object():
-    """When an invalid object is received again, it should find its entry unless the resource version has changed."""
+    """When an invalid object is received again, `Quarantine.known_bad` should return its existing entry, or None if the
+    object's resource version has changed.
+    """
     quarantine = (await listed(bad("a"))).quarantine
     assert quarantine.known_bad(bad("a")) is quarantine["team-a/a"]
     assert quarantine.known_bad(bad("a", "2")) is None
 
 
 async def test_list_passes_items_to_on_item_instead_of_the_page():
-    """When list is given on_item, it should pass every item to it, and return an empty page."""
+    """When `DegradedListerWatcher.list` is given an `on_item` callback, it should pass every item, valid or not, to
+    that callback and return an empty page.
+    """
     received = []
     wrapper = DegradedListerWatcher(Scripted([widget("a"), bad("b")]), checks=CHECKS)
     page = await wrapper.list(ListOptions(), on_item=received.append)
@@ -62,7 +68,9 @@ async def test_list_passes_items_to_on_item_instead_of_the_page():
 
 
 def test_selects_is_undecided_unless_the_wrapped_source_decides():
-    """When the wrapped source has a selects method, it should return that method's result, and otherwise None."""
+    """When `DegradedListerWatcher.selects` is asked whether an object with a given namespace and labels would be
+    watched, it should return the wrapped ListerWatcher's result, or None if that has no `selects` method.
+    """
     source = Scripted()
     wrapper = DegradedListerWatcher(source, checks=CHECKS)
     assert wrapper.selects("shop", {}) is None
@@ -72,13 +80,17 @@ def test_selects_is_undecided_unless_the_wrapped_source_decides():
 
 @pytest.mark.parametrize(("keys", "ending"), [(100, "namespace/name)"), (101, "; and 1 more")])
 async def test_warning_counts_malformed_keys_beyond_the_first_hundred(keys, ending, caplog):
-    """When many known-bad keys are malformed, it should name a hundred of them and count the rest."""
+    """When `checks.known_bad` is given 101 object names that lack the required "namespace/" prefix, the warning should
+    list 100 of them and end with "and 1 more".
+    """
     await listed(checks=[checks.known_bad({f"pool-{number}" for number in range(keys)})])
     assert caplog.messages[0].endswith(ending)
 
 
 async def test_log_lines_are_due_after_exactly_one_interval(caplog):
-    """When exactly one interval has passed, it should log the next quarantine and recovery of a flapping object."""
+    """When an object is quarantined and recovers, and does both again exactly one log interval (300 s) later, the rate
+    limit of `QuarantineLog` should let all four lines through.
+    """
     quarantine = (await listed(bad("a"))).quarantine
     log = QuarantineLog(quarantine, logging.getLogger("informer.degraded"), 300, lines=1)
     caplog.clear()
@@ -90,7 +102,9 @@ async def test_log_lines_are_due_after_exactly_one_interval(caplog):
 
 
 async def test_fix_command_is_logged_only_if_the_whole_line_fits(caplog, monkeypatch):
-    """When the fix command would make the line one character too long, it should leave the command out."""
+    """When the suggested `kubectl patch` command would make the log line about an invalid object one character too
+    long, the line should omit the command.
+    """
     await listed(bad("a"))
     exact = len(caplog.messages[0]) - len(". ")
     for limit in (exact, exact - 1):
@@ -132,7 +146,9 @@ async def test_scan_gives_up_if_a_page_of_one_object_is_too_large():
     ids=["check", "model", "decode raises", "decode returns None"],
 )
 def test_validator_counts_each_rejection(rejecting):
-    """When a check or a decoder rejects two objects, it should count both, so that the most frequent cause is named."""
+    """When a check or a decoder rejects two objects, `Validator.refusals` should count both under one cause, so that
+    the most frequent cause can be reported.
+    """
     validator = Validator(rejecting.get("checks", ()), rejecting.get("decode"))
     for name in "ab":
         validator(bad(name).object)
@@ -141,7 +157,9 @@ def test_validator_counts_each_rejection(rejecting):
 
 @pytest.mark.parametrize("path", ["spec.drainTimeout", "spec[*]"])
 def test_valid_object_is_checked_in_a_single_pass(path, monkeypatch):
-    """When an object passes the compiled field checks, it should not run each check separately as well."""
+    """When an object passes the combined check that `Validator` compiles from all field checks, `Validator` should not
+    also call each field check individually.
+    """
     calls = []
     monkeypatch.setattr(checks.FieldCheck, "__call__", lambda *arguments: calls.append(arguments) or [])
     Validator([checks.duration(path)], None)(widget("a", spec={"drainTimeout": "10m"}).object)
@@ -155,7 +173,9 @@ async def test_field_whose_name_needs_escaping_is_checked():
 
 
 def test_exactly_one_hundred_problems_are_kept_without_a_remainder():
-    """When an object has exactly as many problems as are kept, it should not add "and 0 more problems"."""
+    """When an object has exactly 100 validation problems, the most that `Validator` keeps, it should return those 100
+    without appending "and 0 more problems".
+    """
     obj = widget("a", spec=["1"] * 100).object
     _, problems = Validator([checks.duration("spec[*]")], None)(obj)
     assert len(problems) == 100
@@ -165,6 +185,8 @@ def test_exactly_one_hundred_problems_are_kept_without_a_remainder():
     ("arguments", "example"), [({"checks": [3]}, "checks.duration"), ({"decode": 3}, "KubeObject.to_dict")]
 )
 def test_error_about_a_non_function_gives_an_example_for_its_argument(arguments, example):
-    """When a check or decode is not a function, it should raise TypeError with an example for that argument."""
+    """When `DegradedListerWatcher` is given a non-function, as in `checks=[3]` or `decode=3`, it should raise a
+    TypeError that shows an example of a valid value.
+    """
     with pytest.raises(TypeError, match=example):
         DegradedListerWatcher(Scripted(), **arguments)

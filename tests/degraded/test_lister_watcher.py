@@ -85,7 +85,9 @@ async def test_page_keeps_its_version_and_continue_token():
 
 
 async def test_item_holds_the_decoded_value():
-    """When `decode` is given, it should put its result into the item, and quarantine an object for which it raises."""
+    """When `DegradedListerWatcher` has a `decode` function, it should return each object in decoded form, and
+    quarantine any object for which `decode` raises an exception.
+    """
     source = degraded(
         [widget("a", labels={"x": "y"}), widget("b", spec=[])], decode=lambda obj: obj["spec"].get("n", 7)
     )
@@ -103,7 +105,9 @@ async def test_item_holds_the_decoded_value():
 
 
 async def test_one_entry_names_every_invalid_field():
-    """When checks and decoder find different fields, one entry should name them all, each once."""
+    """When three checks each reject a different field of an object and `decode` fails too, the object's quarantine
+    entry should list each of the three fields once.
+    """
 
     def decode(obj: KubeObject) -> None:
         raise ValueError("drainTimeout or so")
@@ -131,8 +135,8 @@ async def test_one_entry_names_every_invalid_field():
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
 async def test_exception_quarantines_only_that_object(role, error):
-    """When a check or `decode` raises an error for one object, it should quarantine only that one, without a fix
-    command.
+    """When a check or `decode` raises an exception for one object, `DegradedListerWatcher` should quarantine only that
+    object, and suggest no kubectl command to fix it.
     """
 
     def judge(obj: KubeObject) -> list[Problem]:
@@ -223,7 +227,7 @@ def test_nested_wrappers_are_rejected():
 
 
 def test_a_quarantine_belongs_to_one_wrapper():
-    """When a second wrapper is given the same quarantine, it should raise ValueError."""
+    """When a `Quarantine` is passed to a second `DegradedListerWatcher`, the constructor should raise ValueError."""
     quarantine = Quarantine()
     assert degraded(quarantine=quarantine).quarantine is quarantine
     with pytest.raises(ValueError, match="is already used by"):
@@ -278,7 +282,9 @@ async def test_repaired_bytes_under_the_same_version_recover():
 
 
 async def test_watch_validates_each_event_separately():
-    """When a watched object becomes invalid and valid again, it should withhold only the invalid events."""
+    """When a watched object becomes invalid and then valid again, `DegradedListerWatcher` should replace the invalid
+    states with `Withheld` events, and pass all other events on unchanged.
+    """
     events = [
         widget("x", "2"),
         bad("x", "3"),
@@ -367,7 +373,9 @@ async def test_memory_error_while_decoding_a_last_state_propagates():
 
 
 async def test_deletion_of_another_uid_keeps_the_entry():
-    """When a DELETED event has another UID than the quarantined object, it should keep the entry."""
+    """When a DELETED event has the name of a quarantined object but a different UID, the object should stay
+    quarantined.
+    """
     source = degraded(events=[bad("x", "2", uid="B"), Deleted("team-a/x", "A", "1", None)])
     await receive(source)
     assert source.quarantine["team-a/x"].uid == "B"
@@ -377,7 +385,9 @@ async def test_deletion_of_another_uid_keeps_the_entry():
     ("second", "end"), [(bad("x", "2", uid="B"), [("added", "x")]), (widget("x", "2", uid="B"), [])]
 )
 async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
-    """When a quarantined key arrives with a new UID, it should report the old object as deleted, not as recovered."""
+    """When an object arrives with the name of a quarantined object but a new UID, the quarantine should report the old
+    object as deleted, not as recovered.
+    """
     source = degraded(events=[bad("x", "1", uid="A"), second])
     changes = record_transitions(source.quarantine)
     await receive(source)
@@ -385,7 +395,9 @@ async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
 
 
 async def test_object_withheld_by_the_source_is_quarantined():
-    """When the wrapped source withholds an object, it should record it in the quarantine, and pass on that entry."""
+    """When the wrapped ListerWatcher itself reports an object as invalid (`Withheld`), `DegradedListerWatcher` should
+    record the object in its own quarantine, and pass on its own entry.
+    """
     below = DegradedListerWatcher(Scripted([bad("x")]), checks=[DURATION])
     (withheld,) = (await below.list(FIRST)).items
     later = evolve(withheld, entry=evolve(withheld.entry, problems=(Problem((), "", "invalid UTF-8"),)))
@@ -422,7 +434,9 @@ async def test_only_the_last_page_completes_a_list():
 
 
 async def test_probe_of_one_item_clears_nothing():
-    """When a LIST of limit 1 is never continued, it should not take the others for deleted."""
+    """When only the first page of a LIST with `limit=1` is fetched, `DegradedListerWatcher` should not treat the
+    quarantined objects that are missing from that page as deleted.
+    """
     source = degraded([bad("k"), bad("m")], Page([widget("a")], "100", "more"), Page([bad("m")], "100", "more"))
     await source.list(FIRST)
     await source.list(ListOptions(limit=1))
@@ -461,7 +475,9 @@ async def test_retried_page_still_completes_the_list():
 
 
 async def test_page_of_an_unknown_list_clears_nothing():
-    """When a page has a continue token that the wrapper has not seen, it should clear no entry."""
+    """When a LIST resumes from a continue token that `DegradedListerWatcher` has never seen, it should remove nothing
+    from the quarantine, because it does not know what the earlier pages contained.
+    """
     source = degraded([bad("k")], [widget("a")])
     await source.list(FIRST)
     await source.list(ListOptions(continue_token="who knows"))

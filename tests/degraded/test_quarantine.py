@@ -95,7 +95,9 @@ async def test_entries_can_be_cleared_during_iteration():
 
 
 async def test_dates_are_aware_and_injectable():
-    """When an object is seen again, it should advance only `last_seen`, using the given clock or else UTC."""
+    """When a quarantined object is seen again, `Quarantine` should advance its `last_seen` and keep its `first_seen`.
+    The timestamps come from the `now` argument, and are in UTC by default.
+    """
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
     entry = quarantine.record(bad("a"), [PROBLEM])
@@ -170,7 +172,9 @@ def _kept(entry: object) -> bool:
 
 
 async def test_object_larger_than_max_bytes_keeps_no_json():
-    """When one object exceeds `max_bytes`, it should drop its JSON, and not assume later that it is unchanged."""
+    """When one invalid object is larger than `max_bytes`, `Quarantine` should not keep its JSON, and so should not
+    recognize the object as unchanged when it arrives again.
+    """
     quarantine = claimed(max_bytes=10)
     entry = quarantine.record(bad("a"), [PROBLEM])
     assert not _kept(entry)
@@ -178,7 +182,9 @@ async def test_object_larger_than_max_bytes_keeps_no_json():
 
 
 async def test_cleared_entry_frees_its_share_of_max_bytes():
-    """When an entry is cleared, it should stop counting towards `max_bytes`, but stay readable for its holder."""
+    """When an entry is removed from the `Quarantine`, its JSON should stop counting towards `max_bytes`, but code that
+    still holds the entry should be able to read it.
+    """
     size = len(bad("a").object.raw)
     quarantine = claimed(max_bytes=size)
     for _ in range(3):
@@ -211,7 +217,7 @@ async def test_logger_name_is_a_parameter(caplog):
 
 
 async def test_reminders_keep_to_their_schedule_however_often_the_object_changes(caplog):
-    """When an object is edited every ten seconds for an hour, it should be named once per interval."""
+    """When an invalid object is edited every ten seconds for an hour, it should be logged only once every five minutes."""
 
     async def events():
         for n in range(360):
@@ -243,7 +249,9 @@ def _times(caplog: pytest.LogCaptureFixture) -> list[float]:
 
 
 async def test_reminders_are_independent_of_watch_restarts(caplog):
-    """When every watch ends after 30 s, it should log one reminder per interval, and not one per watch."""
+    """When every watch ends after 30 s, the reminder that an object is still invalid should be logged once every five
+    minutes, not once per watch.
+    """
     items = [bad(f"w{n}", value="1d") for n in range(20)]
     rounds = [[]] * 200
     rounds[0] = items
@@ -302,7 +310,9 @@ async def test_terminating_at_first_sight_is_logged_once(caplog):
 
 
 async def test_lists_remind_where_no_watch_can_be_opened(caplog):
-    """When the source can only be listed, it should still log one reminder per interval for an invalid object."""
+    """When `DegradedListerWatcher` lists repeatedly and never watches, it should still log a reminder about an invalid
+    object every five minutes.
+    """
     source = DegradedListerWatcher(Scripted(*[[bad("b")]] * 20), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(20):
         await source.list(ListOptions())
@@ -326,7 +336,9 @@ async def test_no_reminder_is_logged_during_an_outage(caplog):
 
 
 async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(caplog):
-    """When a reminder falls due while no watch is open, it should log it once the next watch opens."""
+    """When the periodic reminder about an invalid object becomes due while no watch is open, `DegradedListerWatcher`
+    should log the reminder once the next watch opens.
+    """
     source = DegradedListerWatcher(Scripted([bad("b")]), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
     await asyncio.sleep(3600)
@@ -432,8 +444,8 @@ async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at
 
 
 async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
-    """When the rate limit delays the line about a recovery, it should log it after one interval, even if nothing is
-    invalid.
+    """When an object recovers twice in quick succession and the rate limit holds back the second "recovered" log line,
+    that line should be logged five minutes later, even though the quarantine is empty by then.
     """
     after: list[str] = []
 
@@ -457,8 +469,8 @@ async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
     ids=["bad", "good", "gone"],
 )
 async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then, logged):
-    """When a delayed line about a recovery falls due while no watch is open, it should log it first at the next
-    request.
+    """When the rate limit has held back a "recovered" log line and no watch is open, the next LIST after the log
+    interval should log that line before any newer line about the object.
     """
     source = DegradedListerWatcher(Scripted(*[[BAD], [GOOD]] * 2, then), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(4):

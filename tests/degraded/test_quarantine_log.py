@@ -129,7 +129,9 @@ TestAnyCourse = pytest.mark.long(AnyCourse.TestCase)
 
 
 def test_all_objects_are_logged_equally_often():
-    """When more objects are invalid than may be logged per interval, it should take turns, spread over the interval."""
+    """When 30 objects are invalid and `QuarantineLog` may write only 10 lines per interval, it should rotate through
+    the objects, so that all are logged equally often.
+    """
     rig = Rig(lines=10)
     for n in range(30):
         rig.add(f"k{n}")
@@ -144,7 +146,9 @@ def test_all_objects_are_logged_equally_often():
 
 
 def test_summary_only_while_there_are_more_objects_than_lines():
-    """When more objects are invalid than may be logged, it should log one summary per interval, and otherwise none."""
+    """When there are more invalid objects than `QuarantineLog` may write lines per interval, it should log one summary
+    line per interval, and stop once there are few enough.
+    """
     rig = Rig(lines=2)
     rig.add("a")
     rig.add("b")

@@ -48,7 +48,7 @@ def test_decoder_adds_what_the_checks_have_not_named():
 
 
 def test_decoder_problem_inside_a_reported_field_is_dropped():
-    """When the decoder rejects a field inside one that a check has reported, it should keep only the check's problem."""
+    """When a check rejects `spec` and the decoder rejects a field inside `spec`, `Validator` should report only `spec`."""
 
     def own(obj: KubeObject) -> list[Problem]:
         return [Problem(("spec",), "{}", "odd")]
@@ -132,7 +132,9 @@ def long_winded(obj: KubeObject) -> object:
 def test_likely_bug_is_reported_with_file_and_line(
     function: Callable[[KubeObject], object], where: types.FunctionType
 ) -> None:
-    """When a decoder or a check raises what may be its own bug, the reason should name file and line, and stay short."""
+    """When a decoder or a check raises an exception that may be a bug in that function, `Validator` should report the
+    file and line where it was raised, in a message of at most 400 characters.
+    """
     place = f"(raised at test_validator.py:{where.__code__.co_firstlineno + 1})"
     for judging in (Validator([], function), Validator([function], None)):
         (problem,) = judging(BAD)[1]

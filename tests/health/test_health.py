@@ -39,7 +39,9 @@ def connection() -> ConnectionStatus:
 async def test_state_reflects_the_most_severe_problem(
     failing: bool, silence: float, synced: bool, ended: bool, overfull: bool, state: str
 ):
-    """When several things are wrong, the state should name the worst."""
+    """When several health states apply to an informer, `state_of` should return the first of "stopped", "failing",
+    "starting", "stale" and "live" that applies.
+    """
     one = connection()
     if failing:
         one.failed(REFUSED)
@@ -48,7 +50,9 @@ async def test_state_reflects_the_most_severe_problem(
 
 
 async def test_connection_status_tracks_failures_and_last_contact():
-    """When requests fail and succeed, it should track the failure count, the last error and the time since contact."""
+    """When requests fail and succeed, `ConnectionStatus` should track the failure count, the last error, and the time
+    since the server was last heard from.
+    """
     woken = []
     one = connection()
     one.on_failure = lambda: woken.append(True)
@@ -67,7 +71,9 @@ async def test_connection_status_tracks_failures_and_last_contact():
 
 
 async def test_only_two_consecutive_empty_watches_count_as_contact():
-    """When consecutive watches open but deliver nothing, it should count only the first two as contact with the server."""
+    """When consecutive watches open but deliver nothing, `ConnectionStatus` should reset the time since the server was
+    last heard from only for the first two of them.
+    """
     one = connection()
     for silence in (0, 0, 60, 120):
         await asyncio.sleep(60)
@@ -88,7 +94,9 @@ async def test_only_two_consecutive_empty_watches_count_as_contact():
 
 
 async def test_health_tracks_start_failure_recovery_and_stop():
-    """When an informer starts, fails, recovers and ends, its health should say so each time."""
+    """When an informer starts, gets errors, recovers and stops, `health.state` should be "starting", "failing", "live"
+    and "stopped" in turn.
+    """
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
     informer = SharedInformer(degraded(fake))
@@ -148,7 +156,9 @@ async def test_informer_is_stale_after_a_long_silence_until_the_next_event():
 
 
 async def test_informer_is_failing_while_the_quarantine_is_over_its_limit():
-    """When more than `max_entries` objects become invalid, it should keep watching and report `failing` until they fit."""
+    """When more objects become invalid than the quarantine's `max_entries`, the informer should keep watching, but
+    report "failing" until enough of them are fixed.
+    """
     fake = source("a", "b")
     quarantine = Quarantine(max_entries=1)
     async with SharedInformer(DegradedListerWatcher(fake, checks=[TIMEOUT_CHECK], quarantine=quarantine)) as informer:

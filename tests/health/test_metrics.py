@@ -103,7 +103,9 @@ async def test_informers_on_one_registry_have_separate_series(registry: Collecto
 
 
 async def test_duplicate_informer_labels_get_a_numbered_suffix(registry: CollectorRegistry):
-    """When two informers have the same labels, it should number the second, and reset counters when a label is reused."""
+    """When two informers named "x" share a Prometheus registry, the second should be labeled "x #2". An informer that
+    reuses "x" after the first has stopped should start its counters at zero.
+    """
 
     def objects() -> dict[str, float]:
         return {
@@ -240,7 +242,9 @@ async def test_no_object_names_in_labels(registry: CollectorRegistry):
 
 
 def test_dropped_registry_is_not_kept_alive():
-    """When a registry is dropped, nothing here should keep it alive."""
+    """When the caller drops its last reference to a Prometheus registry, the metrics module should not keep the
+    registry alive.
+    """
 
     class Observed:
         pass
@@ -253,7 +257,7 @@ def test_dropped_registry_is_not_kept_alive():
 
 
 def test_recorder_without_a_registry_is_a_no_op():
-    """When there is no registry, nothing should be counted."""
+    """When `observe` is given no Prometheus registry, it should return a `Recorder` whose methods are no-ops."""
     recorder = observe(None, object(), WIDGETS, "")  # type: ignore[arg-type]
     assert type(recorder) is Recorder
     recorder.request("list", "ok")

@@ -63,7 +63,9 @@ def test_one_unhealthy_informer_fails_the_probe() -> None:
 
 
 def test_probe_lines_use_informer_names() -> None:
-    """When informers of one resource have names, the lines should tell them apart."""
+    """When two informers of the same resource have different names, the responses of `readiness` and `liveness` should
+    identify each informer by its name.
+    """
     health = stub("live", synced=True).health
     one, other = StubInformer(health, name="pods.v1 (ns=a)"), StubInformer(health, name="pods.v1 (ns=b)")
     assert readiness(one, other) == (200, "pods.v1 (ns=a): live, synced\npods.v1 (ns=b): live, synced\n")

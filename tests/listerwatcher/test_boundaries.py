@@ -9,7 +9,9 @@ from tests.listerwatcher.test_list_watch import scripted
 
 
 def test_silence_limit_grows_with_the_number_of_watches():
-    """When a client has 100 other watches, it should allow 20 s more of silence, for five reconnections a second."""
+    """When a client has 100 other watches, `watch_silence` should let a watch stay silent 20 s longer before it is
+    reconnected, which limits reconnections to five per second.
+    """
     assert timeouts.watch_silence(100) - timeouts.watch_silence(0) == 20
 
 
@@ -19,7 +21,9 @@ def test_longest_watch_matches_the_threshold_of_the_stale_alert():
 
 
 async def test_single_unidentifiable_row_is_logged_without_a_count(caplog):
-    """When a page has one row without a name, it should not mention any further rows."""
+    """When a custom list function returns exactly one item without a name, the warning of `ListWatch` should not end
+    with "and 0 more in this page".
+    """
     await scripted(None).list(ListOptions())
     (message,) = caplog.messages
     assert "more in this page" not in message
@@ -27,13 +31,17 @@ async def test_single_unidentifiable_row_is_logged_without_a_count(caplog):
 
 @pytest.mark.parametrize(("name", "shown"), [("", str(WIDGETS)), ("shop", "shop")])
 async def test_error_about_repeated_pages_names_the_source(name, shown):
-    """When a continue token repeats, it should name the source by the given name, or else by its resource."""
+    """When the server repeats a continue token, `paging.pages` should raise an ApiError that identifies the list by the
+    `name` argument, or by the resource if `name` is empty.
+    """
     source = Scripted(*[Page([], "1", "token")] * 2)
     with pytest.raises(ApiError, match=f"list {shown}: "):
         _ = [page async for page in paging.pages(source, ListOptions(), [].append, name=name)]
 
 
 def test_storage_key_of_a_cluster_scoped_object_has_no_namespace():
-    """When an error names the etcd key of a cluster-scoped object, it should report only the object's name."""
+    """When a server error quotes the etcd key of a cluster-scoped object, such as "/registry/minions/node-1",
+    `named_objects` should return "node-1", without a namespace.
+    """
     error = ApiError('list nodes: unable to transform key "/registry/minions/node-1": no matching key', status=500)
     assert list(storage_errors.named_objects(error, namespaced=False)) == ["node-1"]

@@ -95,7 +95,9 @@ def scripted(*items: object, events=(), result: object = None, resource: Resourc
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_changes_reach_the_handlers(initial_list) -> None:
-    """When rows change, handlers should hear each change once, across many watches and a relist."""
+    """When a `ListWatch` feeds an informer from a database table and rows change, handlers should receive each change
+    exactly once, across many watch restarts and a relist.
+    """
     table, seen = Table("a"), Replay()
     async with SharedInformer(table.source(), options=InformerOptions(initial_list=initial_list)) as informer:
         await informer.add_handler(on_change=seen).wait_for_sync(timeout=1)
@@ -151,7 +153,9 @@ async def test_continue_token_is_passed_back_to_the_list_function() -> None:
 
 
 async def test_page_is_a_snapshot_of_a_live_view() -> None:
-    """When the items are a live view that changes after the function has returned, the page should be as returned."""
+    """When a custom list function returns a live view such as `dict.values()`, and a row is added afterwards,
+    `ListWatch` should return only the rows that existed when the function returned.
+    """
     table = Table(*map(str, range(20)))
     asyncio.get_running_loop().call_soon(table.put, "late")
     page = await table.source().list(ListOptions())
@@ -159,7 +163,9 @@ async def test_page_is_a_snapshot_of_a_live_view() -> None:
 
 
 async def test_database_values_are_converted_without_changing_the_row() -> None:
-    """When a row has a datetime, a UUID or a read-only mapping, it should be converted and the row left as it is."""
+    """When a custom list function returns a row with a datetime, a UUID or a read-only mapping, `ListWatch` should
+    convert those values to JSON types without modifying the original row.
+    """
     meta = MappingProxyType({"name": "a", "uid": UUID(int=1), "resourceVersion": 7, "labels": {"rack": "3"}})
     row = {"metadata": meta, "seen": datetime(2030, 1, 1, tzinfo=UTC), "ports": MappingProxyType({"ssh": 22})}
     (item,) = (await scripted(row).list(ListOptions())).items
@@ -184,7 +190,9 @@ async def test_database_values_are_converted_without_changing_the_row() -> None:
 async def test_rows_without_a_name_are_skipped_and_logged(
     row: object, reason: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When rows have no usable key, the others should be listed, and one line should give the position and the reason."""
+    """When a custom list function returns rows without a valid name, `ListWatch` should skip them, return the other
+    rows, and log one line with the index of the first skipped row and the reason.
+    """
     page = await scripted(host("good"), row, row).list(ListOptions())
     assert ([item.key for item in page.items], page.unidentifiable) == (["good"], 2)
     (message,) = caplog.messages
@@ -204,7 +212,9 @@ async def test_integer_name_and_namespace_become_strings(number: int) -> None:
 @pytest.mark.parametrize("decode", [None, lambda obj: {"port": obj.get("port")}])
 @pytest.mark.parametrize(("options", "port"), [({}, None), ({"partial_deletes": True}, 22)])
 async def test_partial_deletes_selects_the_delivered_object(decode, options, port) -> None:
-    """When a DELETED event has only the identity, `partial_deletes` should decide which object the handlers receive."""
+    """When a custom watch function yields a DELETED event with only a name and a version, handlers should receive the
+    last cached object if `partial_deletes=True`, and otherwise the event's incomplete object.
+    """
     table, seen = Table(), []
     table.put(1, port=22)
     source = ListWatch(HOSTS, table.list, table.watch, metadata=metadata, **options)
@@ -217,14 +227,18 @@ async def test_partial_deletes_selects_the_delivered_object(decode, options, por
 
 
 async def test_missing_namespace_logs_a_hint(caplog: pytest.LogCaptureFixture) -> None:
-    """When the resource is namespaced and the rows are not, the log should name `namespaced=False`."""
+    """When a resource is declared as namespaced but its rows have no namespace, `ListWatch` should skip the rows and
+    log a hint to pass `namespaced=False`.
+    """
     page = await scripted(host(), resource=evolve(HOSTS, namespaced=True)).list(ListOptions())
     assert page.unidentifiable == 1
     assert "Resource(..., namespaced=False)" in caplog.text
 
 
 async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFixture) -> None:
-    """When the metadata function raises for an event, the informer should log that, list again and go on."""
+    """When the `metadata` function of a `ListWatch`, which extracts a row's name and version, raises an exception for a
+    watch event, the informer should log the error, relist and keep running.
+    """
     table = Table("a")
     async with SharedInformer(table.source()) as informer:
         await informer.wait_for_sync(timeout=1)
@@ -246,7 +260,9 @@ async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFix
     ],
 )
 async def test_unconvertible_row_is_quarantined(columns, problem: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a row has a name but no version or no JSON form, it should be quarantined, not deleted, until it is fixed."""
+    """When a row from a `ListWatch` has a name but lacks a resource version or cannot be encoded as JSON, the informer
+    should quarantine the row until it is fixed, instead of reporting it as deleted.
+    """
     table, seen = Table("a", "b"), Replay()
     async with SharedInformer(table.source()) as informer:
         await informer.add_handler(on_change=seen).wait_for_sync(timeout=1)
@@ -285,7 +301,9 @@ def as_a_whole(_obj):
     ids=["a field", "a whole object", "no field"],
 )
 async def test_quarantined_row_gets_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> None:
-    """When the wrapper quarantines a row, neither the log nor the entry should offer a kubectl command."""
+    """When `DegradedListerWatcher` quarantines a row from a `ListWatch`, it should suggest no kubectl command, because
+    the row is not in a cluster.
+    """
     wrapper = DegradedListerWatcher(scripted(host(timeout="1")), **options)
     await wrapper.list(ListOptions())
     assert wrapper.quarantine["a"].fix_commands() == ()
@@ -308,7 +326,9 @@ async def test_hanging_list_function_is_cancelled_and_retried(caplog: pytest.Log
 
 @pytest.mark.parametrize("suppressed", [(), (asyncio.CancelledError,)], ids=["cancelled", "suppresses it"])
 async def test_hanging_watch_function_fails_the_watch(suppressed, caplog: pytest.LogCaptureFixture) -> None:
-    """When the watch function hangs, each watch should fail with an error that names it, and never confirm the cache."""
+    """When the watch function of a `ListWatch` hangs past its timeout, the informer should log an error that names the
+    function, and eventually relist to find the changes that it missed.
+    """
     table = Table("a")
 
     async def watch_objects(_options):
@@ -327,7 +347,7 @@ async def test_hanging_watch_function_fails_the_watch(suppressed, caplog: pytest
 
 
 async def test_timeout_error_of_a_function_propagates() -> None:
-    """When a function raises a TimeoutError of its own, that error should be passed on."""
+    """When a custom list function raises its own TimeoutError, `ListWatch.list` should propagate that error unchanged."""
 
     async def list_objects(_options):
         raise TimeoutError("the pool is exhausted")
@@ -352,7 +372,9 @@ async def test_the_generator_is_closed() -> None:
 
 
 async def test_bookmark_and_error_events_work_as_in_kubernetes() -> None:
-    """When the function yields a BOOKMARK or an ERROR, they should mean what they do in the Kubernetes API."""
+    """When a custom watch function yields a BOOKMARK event, `ListWatch` should pass on its resource version. For an
+    ERROR event, such as a 410, it should raise the corresponding ApiError.
+    """
     bookmark = {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": 9}}}
     assert await receive(scripted(events=[bookmark], metadata=metadata)) == [Bookmark("9")]
     with pytest.raises(ApiError, match="too old") as raised:
@@ -372,7 +394,9 @@ async def test_bookmark_and_error_events_work_as_in_kubernetes() -> None:
     ],
 )
 async def test_malformed_list_result_stops_the_informer(result: object, fault: str) -> None:
-    """When the list function returns another shape, the informer should end with an error that shows the right one."""
+    """When a custom list function returns a malformed result, such as a bare list or a dict without a resource version,
+    the informer should stop with a TypeError that shows the expected structure.
+    """
     with pytest.raises(TypeError, match=rf"must return \{{'items'.*{fault}"):
         async with SharedInformer(scripted(result=result)):
             await asyncio.sleep(1)
@@ -389,13 +413,17 @@ async def test_malformed_list_result_stops_the_informer(result: object, fault: s
     ],
 )
 async def test_malformed_event_raises(event: object, outline: str) -> None:
-    """When the watch function yields another shape, it should raise instead of losing the change."""
+    """When a custom watch function yields a malformed event, such as None or one of type "UPDATED", `ListWatch` should
+    raise TypeError instead of dropping the change.
+    """
     with pytest.raises(TypeError, match=f"the watch function of .* yielded {outline}"):
         await receive(scripted(events=[event]))
 
 
 async def test_unsuitable_functions_are_rejected() -> None:
-    """When a function is of the wrong kind or takes other arguments, the error should say what is needed."""
+    """When `ListWatch` is given an unsuitable function, such as a list function that is not async or takes no argument,
+    it should raise a TypeError that says what is required.
+    """
     table = Table()
     with pytest.raises(TypeError, match="list_objects must accept 1 positional argument"):
         ListWatch(HOSTS, lambda: None, table.watch)
@@ -408,7 +436,9 @@ async def test_unsuitable_functions_are_rejected() -> None:
 
 
 async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest.LogCaptureFixture) -> None:
-    """When a source has an `in_cluster` flag of its own, as many clients do, it should still get kubectl commands."""
+    """When a custom ListerWatcher happens to have an attribute `in_cluster=False`, as many clients do,
+    `DegradedListerWatcher` should still suggest `kubectl patch` commands for its invalid objects.
+    """
     source = FakeListerWatcher(WIDGETS)
     source.in_cluster = False
     source.create("a", {"timeout": "1d"})
@@ -421,7 +451,9 @@ async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest
 
 @pytest.mark.parametrize("other_label", ["fine", object(), "\ud800"], ids=["string", "object", "surrogate"])
 async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
-    """When a row cannot be encoded, it should make exactly the reads incomplete whose selector matches it."""
+    """When a row with the label `app=web` cannot be encoded as JSON, `lister.list(require_complete=True)` should raise
+    IncompleteError for the selector `app=web`, but not for `app=db`.
+    """
     row = host(spec=object())
     row["metadata"]["labels"] = {"app": "web", "other": other_label}
     async with SharedInformer(scripted(row)) as informer:
@@ -432,7 +464,9 @@ async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
 
 
 async def test_a_timeout_within_a_transaction_loses_no_row(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the watch function's own timeout expires between two rows of one version, it should list again."""
+    """When a custom watch function times out partway through several rows that share one resource version, the informer
+    should still end up with all of those rows.
+    """
     monkeypatch.setattr(TimeSlice, "expired", lambda _: True)
     rows: list[dict[str, Any]] = []
 

@@ -49,8 +49,8 @@ def test_invalid_request_timeout_is_rejected(seconds: float) -> None:
 
 @pytest.mark.parametrize("scope", [{"namespace": "other"}, {"label_selector": "app=db"}, {"shard": Shard(0, 1000)}])
 async def test_filtered_events_keep_a_stream_alive(scope: dict[str, Any]) -> None:
-    """When a stream delivers only objects that are filtered out, it should count as alive, during its list and
-    afterwards.
+    """When a streaming list delivers only objects that the informer filters out by namespace, label or shard, the
+    informer should not time out the connection as silent, either before or after the sync.
     """
     foreign = [faults.Wait(5), event("ADDED", widget())] * 15
     mark = {"resourceVersion": "9", "annotations": {"k8s.io/initial-events-end": "true"}}

@@ -37,7 +37,9 @@ async def server() -> AsyncIterator[FakeApiServer]:
 
 
 async def test_pages_emptied_by_a_filter_do_not_fail_the_list(server: FakeApiServer) -> None:
-    """When a filter leaves nothing of a hundred pages, it should not take that for a server that repeats itself."""
+    """When a wrapper around the ListerWatcher filters every object out of 101 consecutive pages, the informer and
+    `scan` should finish the list, instead of concluding that the server sends empty pages forever.
+    """
     for name in [*range(101), "z"]:
         server.create(WIDGETS, {"metadata": {"name": f"{name}", "namespace": "shop"}})
     async with server.api_client() as api, InformerFactory(api, wrap=OnlyZ) as factory:
@@ -48,7 +50,9 @@ async def test_pages_emptied_by_a_filter_do_not_fail_the_list(server: FakeApiSer
 
 
 async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer) -> None:
-    """When the server repeats an object that is filtered out, under ever new tokens, it should still give up the list."""
+    """When the server sends the same object on every page, each with a new continue token, the informer should fail the
+    LIST, even if a wrapper around the ListerWatcher filters that object out.
+    """
     for token in range(110):
         body = {"metadata": {"resourceVersion": "5", "continue": f"t{token}"}, "items": [widget()]}
         server.faults.add(match("list"), faults.Answer(200, body))
@@ -59,7 +63,9 @@ async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer
 
 
 async def test_options_are_plain_values(server: FakeApiServer) -> None:
-    """When a wrapper copies the options, it should work, and a stream of filtered events should still count as alive."""
+    """When a wrapper around the ListerWatcher copies `WatchOptions` through JSON, the watch should still work, and
+    events from unwatched namespaces should still keep it from timing out as silent.
+    """
     server.faults.add(match("watch"), faults.Script(*[faults.Wait(5), event("ADDED", widget())] * 6, End.STALL))
     options = InformerOptions(initial_list="auto")
     async with server.api_client() as api, InformerFactory(api, wrap=OnlyZ, options=options) as factory:

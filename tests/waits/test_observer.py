@@ -31,7 +31,9 @@ def _nothing_logged_yet(monkeypatch) -> None:
 
 
 async def test_wait_survives_a_server_restart_and_compaction() -> None:
-    """When the Job completes while the server is down, and its history is lost, it should still succeed."""
+    """When a Job completes while the API server is down, and the watch history is compacted, `wait_for` should still
+    return the Job once the server is back.
+    """
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=None)
         await server.stop()
@@ -44,7 +46,9 @@ async def test_wait_survives_a_server_restart_and_compaction() -> None:
 
 @pytest.mark.parametrize(("seconds", "noticed_after"), [(None, 75), (30, 30)])
 async def test_wait_survives_a_dead_connection(seconds, noticed_after) -> None:
-    """When the connection dies silently, it should succeed on a new connection, or by the list at the timeout."""
+    """When the watch connection dies silently and the awaited Job completes, `wait_for` should still succeed, either by
+    reconnecting or through the last LIST that it sends at its timeout.
+    """
     async with serving_a_job() as (server, api):
         began = now()
         waiting = await begin(api, timeout=seconds)
@@ -84,7 +88,9 @@ async def test_timeout_shorter_than_a_list_still_checks_once() -> None:
 
 @pytest.mark.parametrize(("seconds", "lists"), [(4, 1), (30, 2)])
 async def test_timeout_relists_only_after_an_idle_watch(seconds, lists) -> None:
-    """When the timeout expires, it should list again only if the server has been silent for some seconds."""
+    """When `wait_for` reaches its timeout, it should check the object with one last LIST if the watch has been silent
+    for long (30 s), but not after a short silence (4 s).
+    """
     async with serving_a_job() as (server, api):
         with pytest.raises(TimeoutError):
             await (await begin(api, timeout=seconds))
@@ -137,7 +143,9 @@ async def test_final_list_honors_retry_after(responses, seconds) -> None:
     ],
 )
 async def test_final_list_fails_when_no_retry_can_succeed_in_time(response, lists) -> None:
-    """When no retry can succeed within the limit of the final list, it should report the server's error at once."""
+    """When the last LIST, which `wait_for_deletion` sends at its timeout, keeps failing, it should raise SyncError as
+    soon as no retry can succeed within ten seconds, for example after a 403 or `Retry-After: 60`.
+    """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), response, times=None)
         began = now()
@@ -149,7 +157,9 @@ async def test_final_list_fails_when_no_retry_can_succeed_in_time(response, list
 
 
 async def test_slow_condition_skips_to_the_current_state_at_the_timeout() -> None:
-    """When changes queue up behind a slow condition, it should skip to the current state at the timeout."""
+    """When updates queue up behind a slow condition function and the timeout expires, `wait_for` should skip the queued
+    states and evaluate the object's current state.
+    """
 
     async def slowly(obj):
         await asyncio.sleep(10)
@@ -210,7 +220,9 @@ async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tm
 
 
 async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None:
-    """When waits repeat a warning within a minute, it should suppress it, but not at DEBUG level or for an informer."""
+    """When several `wait_for` calls would log the same warning within a minute, only the first should log it. This
+    limit does not apply at DEBUG level, or to ordinary informers.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS)
         for level, expected in ((logging.WARNING, 1), (logging.WARNING, 0), (logging.DEBUG, 1)):
@@ -234,7 +246,9 @@ async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None
 @pytest.mark.parametrize("recreated", [False, True])
 @pytest.mark.parametrize("polling", [False, True])
 async def test_slow_condition_sees_the_state_of_a_deleted_object(recreated, polling) -> None:
-    """When the Job completes and is deleted while a condition runs past the timeout, it should succeed."""
+    """When a Job completes and is deleted while a slow condition function runs past the timeout, `wait_for` should
+    still return the completed Job.
+    """
 
     async def slowly(obj):
         await asyncio.sleep(60)

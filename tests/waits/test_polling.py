@@ -14,7 +14,9 @@ from tests.waits.objects import COMPLETE, begin, job, now, serving_a_job, set_st
 
 @pytest.mark.parametrize("after", [1, pytest.param(3600, marks=pytest.mark.long)])
 async def test_polling_notices_success_within_five_seconds(after, caplog) -> None:
-    """When watching is forbidden, it should notice a success within five seconds, however long it has waited."""
+    """When RBAC forbids watching, `wait_for` should poll, and notice a completed Job within five seconds, even after an
+    hour of waiting.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
         server.create(JOBS, job("other"))
@@ -32,7 +34,9 @@ async def test_polling_notices_success_within_five_seconds(after, caplog) -> Non
 
 
 async def test_unchanged_state_is_not_evaluated_again() -> None:
-    """When a list shows no change, it should not call the condition again."""
+    """When `wait_for` polls because RBAC forbids watching, it should call the condition function again only if the
+    object has changed.
+    """
     calls = itertools.count()
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
@@ -44,7 +48,9 @@ async def test_unchanged_state_is_not_evaluated_again() -> None:
 
 
 async def test_success_after_the_last_poll_is_found_at_the_timeout() -> None:
-    """When the Job completes after the last periodic list, it should succeed at the timeout."""
+    """When `wait_for` polls and the Job completes after the last poll, it should check once more at its timeout and
+    succeed.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
         waiting = await begin(api, timeout=3)
@@ -53,7 +59,9 @@ async def test_success_after_the_last_poll_is_found_at_the_timeout() -> None:
 
 
 async def test_polling_detects_creation_and_deletion() -> None:
-    """When an object is created or deleted, it should see that in the next list."""
+    """When RBAC forbids watching, `wait_for` and `wait_for_deletion` should detect the creation or deletion of an
+    object by polling.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
         deletion = asyncio.create_task(wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=None))
@@ -67,7 +75,9 @@ async def test_polling_detects_creation_and_deletion() -> None:
 
 
 async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
-    """When RBAC permissions are revoked, it should report the 403 at the timeout, and watch once they are granted."""
+    """When a polling `wait_for` also loses its RBAC permission to list, it should report the 403 at its timeout. A call
+    without a timeout should start watching once list and watch are allowed.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
         short, long = await begin(api, timeout=60), await begin(api, timeout=None)

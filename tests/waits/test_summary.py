@@ -83,7 +83,9 @@ def restarted(*, ready, **state):
     ],
 )
 def test_summary_names_what_blocks_the_object(parts, expected) -> None:
-    """When an object is held up, it should name the cause in one line."""
+    """When an awaited object is not progressing, for example because it is paused or its controller has not observed
+    its generation, the one-line summary of its status should name that cause.
+    """
     assert summary(**parts) == expected
 
 
@@ -104,7 +106,9 @@ def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, bl
 
 @pytest.mark.parametrize(("partition", "updated", "named"), [(2, 2, True), (2, 3, False), (0, 2, False), (3, 2, False)])
 def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named) -> None:
-    """When a rollback may have left a pod below the partition, it should say how to replace that pod."""
+    """When a rollback may have left an outdated StatefulSet pod with an ordinal below `rollingUpdate.partition`, the
+    status summary should suggest lowering the partition.
+    """
     spec = {"updateStrategy": {"rollingUpdate": {"partition": partition}}}
     status = {"replicas": 3, "updatedReplicas": updated, "currentRevision": "a", "updateRevision": "a"}
     assert ("lower the partition" in summary(kind="StatefulSet", spec=spec, status=status)) == named

@@ -28,7 +28,9 @@ class Run:
 
 
 async def test_completed_job_is_returned_after_one_list_and_watch() -> None:
-    """When the Job completes, it should return that state, at the cost of one list and one watch of that Job."""
+    """When the awaited Job completes, `wait_for` should return it, having sent only one LIST and one WATCH, both with a
+    field selector for the Job's name.
+    """
     async with serving_a_job() as (server, api):
         server.create(JOBS, job("other", FAILED))
         waiting = await begin(BatchV1Api(api))
@@ -43,7 +45,9 @@ async def test_completed_job_is_returned_after_one_list_and_watch() -> None:
 
 
 async def test_failed_job_raises_a_picklable_wait_error() -> None:
-    """When the Job fails, it should raise at once, with the reason and the state, in an error that can be pickled."""
+    """When the awaited Job fails, `wait_for` should raise a WaitError that carries the failure reason and the Job, and
+    keeps both when it is pickled.
+    """
     async with serving_a_job() as (server, api):
         waiting = await begin(api)
         set_status(server, FAILED)
@@ -76,7 +80,9 @@ async def test_wait_for_creation_defers_the_condition() -> None:
 @pytest.mark.parametrize("missed", [False, True], ids=["watched", "missed"])
 @pytest.mark.parametrize("recreated", [False, True], ids=["deleted", "recreated"])
 async def test_deleted_job_raises_even_if_it_is_recreated(missed, recreated) -> None:
-    """When the Job is deleted, it should raise, even if a successful Job takes its name and the watch misses that."""
+    """When the awaited Job is deleted, `wait_for` should raise WaitError, even if the watch missed the deletion and a
+    completed Job of the same name now exists.
+    """
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
         waiting = await begin(api, wait_for_creation=True)
@@ -117,7 +123,7 @@ async def test_success_just_before_a_deletion_is_not_missed() -> None:
 
 
 async def test_state_in_the_delete_event_can_meet_the_condition() -> None:
-    """When only the state in the deletion event meets the condition, it should succeed."""
+    """When only the object's final state in the DELETED event meets the condition, `wait_for` should succeed."""
     async with serving_a_job() as (server, api):
         version = server.resource_version
         waiting = await begin(api, lambda obj: obj.resource_version != version)
@@ -155,7 +161,7 @@ async def test_recheck_period_reevaluates_the_condition_without_requests() -> No
 
 @pytest.mark.parametrize("error", [TimeoutError("mine"), KeyError("status")], ids=repr)
 async def test_exception_of_the_condition_propagates_unchanged(error) -> None:
-    """When the condition raises, it should raise that very exception."""
+    """When the condition function raises an exception, even a TimeoutError, `wait_for` should propagate it unchanged."""
 
     def broken(_):
         raise error
@@ -167,7 +173,9 @@ async def test_exception_of_the_condition_propagates_unchanged(error) -> None:
 
 
 async def test_model_decodes_the_object_or_raises_quarantined_error() -> None:
-    """When a model is given, it should pass and return instances, and raise QuarantinedError for an invalid object."""
+    """When `wait_for` is given a `model` such as `V1Job`, it should use instances of that class for the condition and
+    the result, and raise QuarantinedError if the object cannot be decoded.
+    """
     async with serving_a_job() as (server, api):
         theirs = await begin(api, model=V1Job)
         ours = await begin(api, lambda run: run.status.active == 2, model=Run)
@@ -207,7 +215,9 @@ async def test_malformed_object_is_not_reported_as_deleted() -> None:
 )
 @pytest.mark.parametrize("for_deletion", [True, False])
 async def test_unreadable_uid_is_not_mistaken_for_a_replacement(for_deletion, raw, error, message, moment) -> None:
-    """When the UID of the object cannot be read, it should not take the object for a replacement."""
+    """When the awaited object's UID is unreadable, for example a number, `wait_for` and `wait_for_deletion` should not
+    conclude that the object was deleted and recreated.
+    """
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
 
@@ -281,7 +291,9 @@ async def test_cancellation_leaks_no_watch_or_task() -> None:
     ids=lambda value: next(iter(value)) if isinstance(value, dict) else "",
 )
 async def test_invalid_arguments_raise_at_once(wrong, error, text) -> None:
-    """When an argument is wrong, it should say so at once instead of waiting or succeeding."""
+    """When `wait_for` gets an invalid argument, such as the name "shop/migrate" or a namespace for a Node, it should
+    raise an explanatory error instead of waiting.
+    """
     given = {"resource": JOBS, "name": "migrate", "condition": conditions.job_succeeded}
     given |= {"namespace": "shop", "timeout": 600, **wrong}
     async with serving_a_job() as (_, api):
@@ -305,7 +317,9 @@ async def test_wait_for_deletion_waits_for_finalizers_and_names_them() -> None:
 
 
 async def test_wait_for_deletion_returns_when_the_object_is_replaced() -> None:
-    """When another object has taken the name, before or during the wait, it should return."""
+    """When the object is replaced by another with the same name and a new UID, before or during the call,
+    `wait_for_deletion` should return.
+    """
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
         waiting = asyncio.create_task(wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=30))
@@ -321,7 +335,9 @@ async def test_wait_for_deletion_returns_when_the_object_is_replaced() -> None:
 
 @pytest.mark.parametrize("template", ["{uid}\n", "'{uid}'", '"{uid}"', "migrate"])
 async def test_malformed_uid_raises_value_error(template) -> None:
-    """When `uid` is kubectl's raw output or the name, it should raise instead of reporting the object as deleted."""
+    """When `uid` has quotes or a trailing newline from kubectl's output, or is the object's name, `wait_for_deletion`
+    should raise ValueError instead of reporting the object as deleted.
+    """
     async with serving_a_job() as (server, api):
         uid = template.format(uid=server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"])
         with pytest.raises(ValueError, match="is not a UID"):
