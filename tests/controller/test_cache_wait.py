@@ -54,13 +54,17 @@ async def seconds_waited(server, resource, write, **options):
     ids=str,
 )
 async def test_create_is_awaited_if_the_field_selector_matches(server, options, expected):
-    """When an informer has a field selector, it should be waited for only if it selects the new object."""
+    """When a reconcile creates a pod while the watch lags, the next reconcile should wait for the pod to be cached only
+    if the pod matches the informer's field selector, label selector and namespaces.
+    """
     server.add_resource(PODS)
     assert await seconds_waited(server, PODS, lambda context: context.create(PODS, POD), **options) == expected
 
 
 async def test_computed_field_is_not_evaluated(server):
-    """When the server computes a selected field, it should not wait for an object that may never arrive."""
+    """When an informer's field selector uses a field that the server computes, such as a Job's `status.successful`, the
+    next reconcile should not wait for a newly created Job, which may never reach that cache.
+    """
     server.add_resource(JOBS)
     job = {"metadata": POD["metadata"]}
     assert (
@@ -73,7 +77,9 @@ async def test_computed_field_is_not_evaluated(server):
 
 @pytest.mark.parametrize("finalizers", [[], ["example.test/other"]], ids=["gone", "terminating"])
 async def test_delete_is_awaited_with_decode(server, finalizers):
-    """When an informer has `decode`, it should be waited for until it has seen a deletion, and no longer."""
+    """When a reconcile deletes an object whose informer caches only the result of a `decode` function, the next
+    reconcile should wait until that informer has seen the deletion, and no longer.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop", finalizers=finalizers))
 
     async def delete(context):
@@ -93,7 +99,9 @@ async def test_delete_is_awaited_with_decode(server, finalizers):
     ids=str,
 )
 async def test_client_model_is_awaited_if_its_metadata_matches(server, options, expected):
-    """When `wrote` gets a V1Pod, it should wait only for an informer that is known to select the pod."""
+    """When a reconcile creates a V1Pod with the Kubernetes client and reports it with `Context.wrote`, the next
+    reconcile should wait for the pod to be cached only if its metadata proves that it matches the informer's selectors.
+    """
     server.add_resource(PODS)
 
     async def create(context):

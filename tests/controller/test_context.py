@@ -84,7 +84,9 @@ async def test_concurrently_added_condition_is_kept(server: FakeApiServer, known
 
 
 async def test_metadata_only_writes_keep_unseen_fields(server: FakeApiServer) -> None:
-    """When the informer caches only metadata, it should keep other conditions, and not skip a patch of the spec."""
+    """When the informer caches only metadata, `Context.patch_status` should keep the conditions that the cache lacks,
+    and `Context.patch` should not mistake the removal of a spec field for a no-op.
+    """
     foreign = {"type": "Paid", "status": "True", "reason": "Card"}
     server.create(WEBSITES, website(paused=True) | {"status": {"conditions": [foreign]}})
 
@@ -166,7 +168,9 @@ async def test_missing_status_subresource_is_named_in_the_error(server: FakeApiS
 
 
 async def test_apply_preserves_emoji_and_control_characters(server: FakeApiServer) -> None:
-    """When an applied object has characters beyond the basic plane, they should arrive: the server reads YAML, not JSON."""
+    """When a ConfigMap's data has an emoji and a control character, `Context.apply` should store both unchanged,
+    although the server parses the request as YAML and not as JSON.
+    """
     server.create(WEBSITES, website())
     await once(
         server, lambda _obj, context: context.apply(CONFIG_MAPS, config_map() | {"data": {"a": "\N{ROCKET} \x7f"}})
@@ -175,7 +179,9 @@ async def test_apply_preserves_emoji_and_control_characters(server: FakeApiServe
 
 
 async def test_apply_is_skipped_until_the_object_changes(server: FakeApiServer) -> None:
-    """When an object is as the last apply has left it, the same apply should send nothing, and send again once it has changed."""
+    """When `Context.apply` is repeated with the same body, it should send no request until another client changes the
+    object.
+    """
     server.create(WEBSITES, website())
 
     async def apply(_obj: KubeObject, context: Context) -> None:
@@ -268,7 +274,9 @@ async def test_apply_does_not_take_over_another_controllers_object(server: FakeA
 async def test_recreated_owner_waits_for_garbage_collection(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object is deleted and created again, it should wait without errors until the cluster has deleted what it owned."""
+    """When a Website is recreated while its predecessor's ConfigMap still exists, the controller should log no error,
+    and create the ConfigMap for the new Website once the old ConfigMap has been garbage collected.
+    """
     server.create(WEBSITES, website())
 
     async def apply(_obj: KubeObject, context: Context) -> None:
@@ -397,7 +405,9 @@ async def test_missing_kind_is_discovered_once(server: FakeApiServer) -> None:
 
 
 async def test_next_reconcile_sees_a_write_reported_with_wrote(server: FakeApiServer) -> None:
-    """When another client's write is reported with `wrote`, the next reconcile should see it."""
+    """When a reconcile writes with a client of its own and passes the response to `Context.wrote`, the next reconcile
+    should see that write.
+    """
     server.create(WEBSITES, website())
     seen: list[Any] = []
 

@@ -79,8 +79,8 @@ async def test_reconciles_wait_for_informers_and_handlers_to_sync(
 async def test_failed_reconcile_is_retried_with_exponential_backoff(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a key keeps failing, it should retry with exponential backoff, log one traceback, and still reconcile other
-    keys.
+    """When the reconcile of one object keeps failing, the controller should retry it with exponential backoff, log only
+    one traceback, and still reconcile other objects.
     """
     server.create(WEBSITES, website("bad"))
     server.create(WEBSITES, website("good"))
@@ -107,8 +107,8 @@ async def test_failed_reconcile_is_retried_with_exponential_backoff(
 async def test_error_type_decides_the_retry_and_log_level(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, error: Exception, level: int, again: bool
 ) -> None:
-    """When a reconcile raises an expected error, it should retry and log according to the error's type, without a
-    traceback.
+    """When a reconcile raises TerminalError, the controller should log at ERROR and not retry until the object changes.
+    RetryError should be logged at INFO and retried. Neither should log a traceback.
     """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
@@ -245,7 +245,9 @@ def owns_config_maps(manager: Any, controller: Any) -> None:
 
 
 async def test_new_object_costs_two_reconciles(server: FakeApiServer) -> None:
-    """When an object is created, it should be reconciled twice, and repeat no write."""
+    """When a new Website gets a finalizer, a ConfigMap and a status, the controller should need only two reconciles,
+    and send each of the three writes once.
+    """
     runs = Runs(publish)
 
     async def gone(_obj: object, _context: Context) -> None:
@@ -285,8 +287,8 @@ async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -
 async def test_watches_maps_the_old_and_new_state_to_keys(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a watched object changes, it should reconcile the keys of both states, even if mapping another object has
-    failed.
+    """When an edit makes the mapping function of `Controller.watches` point a ConfigMap at Website b instead of Website
+    a, both Websites should be reconciled, even if the function has raised for another ConfigMap.
     """
     for name in "ab":
         server.create(WEBSITES, website(name))
@@ -312,7 +314,9 @@ async def test_watches_maps_the_old_and_new_state_to_keys(
 async def test_mapping_that_reads_an_unsynced_cache_logs_no_error(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a mapping function reads a cache that has not synced at startup, it should log no error."""
+    """When the mapping function of `Controller.watches` reads a cache that is still syncing at startup, the controller
+    should reconcile after the sync and log no error.
+    """
     site = server.create(WEBSITES, website())
     owner = {"apiVersion": "example.test/v1", "kind": "Website", "name": "a", "uid": site["metadata"]["uid"]}
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop", "ownerReferences": [owner]}})
@@ -330,7 +334,9 @@ async def test_mapping_that_reads_an_unsynced_cache_logs_no_error(
 
 
 async def test_changed_filters_updates_but_not_deletions(server: FakeApiServer) -> None:
-    """When `changed` selects the spec, it should ignore a status update, but still finalize a deleted object."""
+    """When a controller has the update filter `changed=lambda obj: obj["spec"]`, it should ignore a status update, but
+    still run the finalizer of a deleted object.
+    """
     server.create(
         WEBSITES, website() | {"metadata": {"name": "a", "namespace": "shop", "finalizers": ["example.test/x"]}}
     )
@@ -350,7 +356,9 @@ async def test_changed_filters_updates_but_not_deletions(server: FakeApiServer) 
 
 
 async def test_own_writes_keep_the_backoff(server: FakeApiServer) -> None:
-    """When a failing reconcile writes, it should keep its backoff, which only another client's change cuts short."""
+    """When a reconcile patches the status and then fails, its own write should not trigger a retry before the backoff
+    ends, but another client's edit should.
+    """
     server.create(WEBSITES, website())
 
     async def fail(_obj: KubeObject, context: Context) -> None:
@@ -394,7 +402,9 @@ async def test_next_reconcile_sees_the_previous_writes(server: FakeApiServer, ca
 async def test_unseen_write_delays_the_next_reconcile_by_ten_seconds(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the caches do not see a write within 10 s, it should log a warning and reconcile the key anyway."""
+    """When a reconcile's write has not reached the cache after 10 s, the controller should log a warning and start the
+    object's next reconcile anyway.
+    """
     server.create(WEBSITES, website())
 
     async def stamp(_obj: KubeObject, context: Context) -> None:
@@ -568,7 +578,9 @@ async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServ
 async def test_faulty_mapping_and_changed_functions_are_logged(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a mapping function or `changed` fails, it should log that, and count the failed comparison as a change."""
+    """When the mapping function of `Controller.watches` or the update filter `changed` fails, the controller should log
+    the failure. An update for which `changed` raised should be reconciled.
+    """
     server.create(WEBSITES, website())
 
     def setup(manager: Any, controller: Any) -> None:
@@ -592,7 +604,9 @@ async def test_faulty_mapping_and_changed_functions_are_logged(
 async def test_synchronous_reconcile_function_is_reported_and_not_retried(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When `reconcile` is no coroutine function, it should not be retried, and the log should say what to write."""
+    """When the reconcile function is synchronous, the controller should call it only once, and log that it needs `async
+    def`.
+    """
     server.create(WEBSITES, website())
     calls: list[str] = []
     async with operating(server, lambda obj, _context: calls.append(obj.key)):
@@ -612,7 +626,9 @@ async def test_plain_function_may_return_a_coroutine(server: FakeApiServer) -> N
 async def test_mapping_that_returns_a_string_is_reported(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the function of `watches` returns the name of a node and no list, the log should say so."""
+    """When the mapping function of `Controller.watches` returns "node-1" instead of ["node-1"], the log should say that
+    it must return a list.
+    """
     server.add_resource(NODES)
     server.create(CONFIG_MAPS, {"metadata": {"name": "c"}})
     async with managing(server.api_client()) as manager:
@@ -801,7 +817,9 @@ async def test_terminating_object_is_ignored_after_its_cleanup(server: FakeApiSe
 
 
 async def test_resync_triggers_a_reconcile_despite_changed(server: FakeApiServer) -> None:
-    """When the informer resyncs, it should reconcile each object, even with `changed`."""
+    """When the informer resyncs, the controller should reconcile the object, although the update filter `changed` sees
+    no difference.
+    """
     server.create(WEBSITES, website())
     runs = Runs()
     options = InformerOptions(registry=CollectorRegistry(), resync_period=60.0)
@@ -816,7 +834,9 @@ async def test_resync_triggers_a_reconcile_despite_changed(server: FakeApiServer
 async def test_write_that_no_informer_selects_is_not_awaited(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, scope: dict[str, Any]
 ) -> None:
-    """When no informer is known to select a written object, it should not delay the next reconcile."""
+    """When a reconcile writes an object outside the informer's selectors or namespaces, the next reconcile should not
+    wait for that write to reach the cache.
+    """
     server.create(WEBSITES, website())
 
     async def write(_obj: KubeObject, context: Context) -> Requeue | None:
@@ -832,7 +852,9 @@ async def test_write_that_no_informer_selects_is_not_awaited(
 
 
 async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -> None:
-    """When an informer watches several namespaces, a write in one should not wait for events from the others."""
+    """When an informer watches two namespaces and a reconcile writes in one, the next reconcile should not wait for a
+    watch event from the other namespace.
+    """
     server.create(WEBSITES, website())
 
     def setup(manager: Any, controller: Any) -> None:
@@ -848,7 +870,9 @@ async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -
 
 
 async def test_reconciles_continue_after_a_written_namespace_is_removed(server: FakeApiServer) -> None:
-    """When a namespace is removed from an informer while a write there is awaited, it should keep reconciling."""
+    """When the controller is waiting for its write to reach the cache and the informer stops watching that namespace,
+    the controller should keep reconciling other objects.
+    """
     server.create(WEBSITES, website())
 
     async def write(_obj: KubeObject, context: Context) -> None:
@@ -999,7 +1023,9 @@ async def test_metrics_can_be_scraped_from_another_thread(server: FakeApiServer)
 
 
 async def test_next_reconcile_waits_for_a_cache_that_is_not_a_trigger(server: FakeApiServer) -> None:
-    """When a watch lags, the next reconcile should wait for the write, even if that informer triggers no reconcile."""
+    """When a reconcile applies a ConfigMap while the ConfigMap watch lags, the next reconcile should wait until it is
+    cached, even if that informer was passed to neither `owns` nor `watches`.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", CONFIG_MAPS), faults.Drip(200, chunk=100))
     seen: list[int] = []

@@ -32,7 +32,9 @@ def site(server):
 
 
 async def test_replace_removes_concurrently_added_fields(server):
-    """When another client adds fields between the attempts, `replace=True` should still leave exactly the given value."""
+    """When another client adds a key to a status map before each attempt of `patch_status(replace=True)`, the map
+    should still end up with only the caller's keys.
+    """
 
     async def add(_exchange, proceed):
         server.patch(WEBSITES, "a", {"status": {"members": {server.resource_version: {}}}}, namespace="shop")
@@ -44,7 +46,9 @@ async def test_replace_removes_concurrently_added_fields(server):
 
 
 async def test_patches_succeed_on_a_constantly_changing_object(server):
-    """When an object changes before every attempt, it should still get a plain status and its finalizers."""
+    """When another client changes the object just before every PATCH request, a status patch without conditions and a
+    patch of the finalizers should both still succeed.
+    """
 
     async def change(_exchange, proceed):
         server.patch(WEBSITES, "a", {"spec": {"beat": server.resource_version}}, namespace="shop")
@@ -100,7 +104,9 @@ async def test_patch_of_a_recreated_object_raises_409(server):
     ],
 )
 async def test_exception_group_counts_as_its_most_serious_exception(server, caplog, parts, named, level, runs):
-    """When a reconcile raises an exception group, it should be handled like the group's most serious exception."""
+    """When a reconcile raises an ExceptionGroup, the most serious exception in it should decide the retry and the log
+    level. For example, a KeyError outranks a 403, which outranks a 409.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     reconcile = AsyncMock(side_effect=[ExceptionGroup("tasks", parts), None])
     async with operating(server, reconcile):
@@ -111,7 +117,9 @@ async def test_exception_group_counts_as_its_most_serious_exception(server, capl
 
 
 async def test_first_conflict_after_other_failures_is_logged_at_info(server, caplog):
-    """When a conflict follows other failures, it should be an error only if it repeats."""
+    """When a reconcile fails with RetryError and then twice with 409 Conflict, the controller should log the first
+    conflict at INFO and only the second at ERROR.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     async with operating(server, AsyncMock(side_effect=[RetryError(), CONFLICT, CONFLICT, None])):
         await asyncio.sleep(5)

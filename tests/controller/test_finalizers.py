@@ -14,7 +14,9 @@ NAME = "example.test/dns"
 
 
 async def test_stripped_finalizer_is_restored_despite_changed(server):
-    """When an update that `changed` ignores removes the finalizer, it should be restored, so that the cleanup runs."""
+    """When another client removes the controller's finalizer, the controller should restore it, even though its update
+    filter `changed` compares only the spec. The cleanup should then run on deletion.
+    """
     server.create(WEBSITES, website())
     clean_up = AsyncMock(return_value=None)
     async with operating(
@@ -31,7 +33,9 @@ async def test_stripped_finalizer_is_restored_despite_changed(server):
 @pytest.mark.parametrize("metadata_only", [False, True])
 @pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
 async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadata_only):
-    """When another client writes during every cleanup, it should remove only our finalizer, after the second cleanup."""
+    """When another client relabels a terminating object during every call of the cleanup function, the controller
+    should remove its own finalizer after the second call, and keep other finalizers.
+    """
     server.create(resource, config_map(namespace="shop", finalizers=[NAME, "example.test/other"]))
     server.delete(resource, "c", namespace="shop")
     cleanups = []
@@ -49,7 +53,9 @@ async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadat
 
 
 async def test_cleanup_sees_the_last_spec(server):
-    """When the spec changes during several cleanups, and the status during all, it should clean up the last spec."""
+    """When a terminating object's spec changes while the cleanup function runs, the controller should call the function
+    again until it has seen the final spec. Constant status changes should not block the deletion.
+    """
     server.create(WEBSITES, website(size=0))
     sizes = []
 

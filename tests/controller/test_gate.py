@@ -35,7 +35,9 @@ async def websites(server: FakeApiServer) -> None:
 async def test_unsynced_namespace_blocks_only_its_own_keys(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, resource: Resource, trouble: str
 ) -> None:
-    """When one namespace cannot be listed, it should block only that namespace's keys, log it, and report not ready."""
+    """When one of two namespaces cannot be listed, the controller should still reconcile the objects of the other. The
+    log should name the unsynced namespace, and the readiness probe should fail.
+    """
     fault, runs = server.faults.add(match("list", resource, namespace="b"), TROUBLES[trouble], times=None), Calls()
     async with managing(server.api_client(), elect=True) as manager:
         own, owned = (manager.factory.informer(one, namespace=["a", "b"]) for one in (WEBSITES, CONFIG_MAPS))
@@ -55,7 +57,9 @@ async def test_unsynced_namespace_blocks_only_its_own_keys(
 @pytest.mark.long
 @pytest.mark.parametrize("why", ["handler", "cluster-scoped", "unnamed", "every namespace"])
 async def test_cache_that_all_reconciles_may_need_blocks_the_election(server: FakeApiServer, why: str) -> None:
-    """When every reconcile may need an unsynced cache, it should start none, and not become the leader."""
+    """When a cache that any reconcile might read cannot sync, for example because it is forbidden in every namespace,
+    the manager should neither reconcile nor become the leader until that cache has synced.
+    """
     server.add_resource(TENANTS)
     server.create(TENANTS, {"metadata": {"name": "t"}})
     server.forbid(CONFIG_MAPS, namespace=None if why == "every namespace" else "b")
@@ -76,8 +80,8 @@ async def test_cache_that_all_reconciles_may_need_blocks_the_election(server: Fa
 async def test_forbidden_informer_blocks_only_its_own_controller(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a forbidden informer triggers only one controller, it should not block another, even one that writes that
-    kind.
+    """When listing ConfigMaps is forbidden, the ConfigMap controller should wait, but the Website controller should
+    run, even though it applies ConfigMaps.
     """
     server.forbid(CONFIG_MAPS, "list")
     others = Calls()
@@ -111,7 +115,9 @@ async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server:
 
 @pytest.mark.parametrize("end", ["synced", "removed"])
 async def test_keys_of_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
-    """When a namespace is added to two informers, its keys should wait for both, unless the slower one drops it."""
+    """When a namespace is added to a controller's informer and to the slower informer of its dependents, objects there
+    should be reconciled only after the slower informer has synced or removed that namespace.
+    """
     server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
     runs = Calls()
     async with managing(server.api_client()) as manager:
@@ -132,8 +138,8 @@ async def test_keys_of_an_added_namespace_wait_for_both_informers(server: FakeAp
 async def test_missing_crd_blocks_reconciles_unless_optional(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, optional: bool
 ) -> None:
-    """When a CRD is missing, it should block all reconciles unless it is optional, and reconcile every key once it is
-    installed.
+    """When an informer's CRD is missing, no controller should reconcile unless the informer has `optional=True`. Once
+    the CRD is installed, existing objects should be reconciled in either case.
     """
     seen: list[bool] = []
 
@@ -160,7 +166,9 @@ async def test_missing_crd_blocks_reconciles_unless_optional(
 async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a namespace was deleted with its RoleBinding, it should not keep a new leader waiting for half a minute."""
+    """When a standby becomes the leader and may no longer list one of its namespaces, it should log that and reconcile
+    the other namespace without waiting for the relist to time out.
+    """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 15}})
     runs = Calls()
     async with managing(server.api_client(), elect=True) as manager:
@@ -195,7 +203,9 @@ async def test_failed_relist_delays_only_the_reconciles_that_need_it(
 
 @pytest.mark.parametrize("offset", [0.5, 1.0, 1.5, 2.0])
 async def test_a_synced_standby_goes_first(server: FakeApiServer, offset: float) -> None:
-    """When the lease becomes free, it should go to a replica that has all caches, and only otherwise to one that lacks some."""
+    """When the Lease is released, a standby whose caches have all synced should acquire it first. A partly synced
+    standby should acquire it only if no such replica is left.
+    """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 60}})
     server.forbid(WEBSITES, namespace="b")
     async with managing(server.api_client(), elect=True) as partial:

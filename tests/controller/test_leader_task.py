@@ -23,7 +23,9 @@ def holder(server: FakeApiServer) -> str:
 
 
 async def test_task_starts_after_the_sync_and_is_not_restarted_if_it_returns(server: FakeApiServer) -> None:
-    """When a list is slow, a task should begin after it, and be done when it returns."""
+    """When the initial LIST is slow, a function registered with `Manager.task` should start only after the cache has
+    synced, and not be restarted after it returns.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("list"), faults.Delay(5))
     counts: list[int] = []
@@ -106,7 +108,9 @@ async def test_task_must_be_a_coroutine_function_without_arguments(
 
 
 async def test_leads_is_false_right_after_a_long_blocking_call(server: FakeApiServer) -> None:
-    """When a task blocks the loop beyond the lease, `leads` should be false in its next line, and the error name the cause."""
+    """When a task blocks the event loop past the Lease's renew deadline, `manager.leads` should be False as soon as the
+    task continues, and `run` should raise a NotLeaderError that blames the blocked loop.
+    """
     loop: Any = asyncio.get_running_loop()
     seen: list[bool] = []
 
@@ -125,7 +129,9 @@ async def test_leads_is_false_right_after_a_long_blocking_call(server: FakeApiSe
 
 
 async def test_leads_can_be_assigned() -> None:
-    """When a program's test assigns or patches `leads`, it should have that value."""
+    """When a user's test assigns or mocks `manager.leads`, which says whether the replica is the leader, the attribute
+    should return the assigned value.
+    """
     manager = Manager("test", leader_election=True)
     with mock.patch.object(manager, "leads", new=True):
         assert manager.leads

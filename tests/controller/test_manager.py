@@ -30,7 +30,9 @@ def election(**options: Any) -> dict[str, Any]:
 
 
 async def test_only_the_leader_reconciles_until_the_standby_takes_over(server: FakeApiServer) -> None:
-    """When two replicas run, one should work, and the other take over within seconds once the first has stopped."""
+    """When two replicas use leader election, only the leader should reconcile, and the standby should take over within
+    five seconds after the leader stops.
+    """
     server.create(WEBSITES, website())
     log: list[str] = []
 
@@ -430,7 +432,9 @@ async def test_unsynced_manager_takes_no_lease_and_stops_at_once(server: FakeApi
 
 
 async def test_stop_is_safe_at_any_time(server: FakeApiServer) -> None:
-    """When `stop` is called before the start, as a standby, twice at once or after the end, it should return, and nothing be left."""
+    """When `Manager.stop` is called before `start`, on a standby, twice concurrently or after the shutdown, it should
+    return, leave no watch open, and not release another replica's Lease.
+    """
     lease = {"holderIdentity": "other", "leaseDurationSeconds": 3600, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": lease})
     async with server.api_client() as api:
@@ -450,7 +454,9 @@ async def test_stop_is_safe_at_any_time(server: FakeApiServer) -> None:
 
 @pytest.mark.parametrize("elects", [False, True])
 async def test_run_after_start_only_waits_for_the_shutdown(server: FakeApiServer, elects: bool) -> None:
-    """When a program calls `run` although `start` has begun the work, nothing should run twice, and `run` last until the end."""
+    """When `Manager.run` is called after `Manager.start`, it should only wait for the shutdown, and not start
+    controllers, tasks or the election a second time.
+    """
     log: list[str] = []
 
     async def reconcile(obj: KubeObject, _context: Context) -> None:
@@ -476,7 +482,9 @@ async def test_run_after_start_only_waits_for_the_shutdown(server: FakeApiServer
 
 
 async def test_run_after_start_raises_if_the_lease_is_lost(server: FakeApiServer) -> None:
-    """When the lease is lost, a `run` that only waits for the end should raise that too, and not stand by for the lease."""
+    """When `Manager.run` is called after `Manager.start` and the Lease is then lost, `run` should raise NotLeaderError
+    instead of waiting to reacquire the Lease.
+    """
     async with server.api_client() as api:
         manager = Manager(
             "websites", api=api, leader_election=True, port=None, handle_signals=False, on_fatal=lambda _: None
@@ -678,7 +686,9 @@ async def test_leaving_the_block_stops_run_in_another_task(server: FakeApiServer
 
 
 async def test_lost_lease_aborts_the_write_in_flight(server: FakeApiServer) -> None:
-    """When the lease is lost while a write is under way, the write should be cut off, and no other one begin."""
+    """When the Lease is lost while a patch is in flight, the manager should abort that request, and the reconcile's
+    next patch should raise NotLeaderError without being sent.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("patch", WEBSITES), faults.NoAnswer())
 
@@ -748,7 +758,9 @@ async def test_events_are_flushed_at_shutdown(server: FakeApiServer) -> None:
 
 
 async def test_unentered_manager_and_decoding_informer_raise_with_the_fix(server: FakeApiServer) -> None:
-    """When a manager was not entered, or a controller gets an informer that decodes, the error should say what to do instead."""
+    """When `Manager.run` is called outside `async with`, or a controller's informer uses `decode=` where `model=` is
+    needed, the error should explain the mistake.
+    """
     server.create(WEBSITES, website())
     async with server.api_client() as api:
         manager = Manager("websites", api=api, leader_election=False, port=None, handle_signals=False)

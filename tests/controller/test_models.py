@@ -88,7 +88,9 @@ async def test_readers_get_instances(server: FakeApiServer) -> None:
 
 
 async def test_unusable_model_is_rejected_without_starting_an_informer(server: FakeApiServer) -> None:
-    """When a model cannot work as it is asked for, `informer()` should say so, and start nothing."""
+    """When `model=` is combined with `decode=`, is not a model class, or requires a spec despite `metadata_only=True`,
+    `factory.informer` should raise and start no informer.
+    """
     async with server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(TypeError, match="model= or decode=, not both"):
             factory.informer(WEBSITES, model=Website, decode=dict)
@@ -153,7 +155,9 @@ async def story(typed: bool, selector: str) -> tuple[list[str], list[str]]:
 
 @pytest.mark.parametrize("selector", ["", "!out"])
 async def test_model_changes_neither_calls_nor_requests(selector: str) -> None:
-    """When an operator is written with models, it should be called as one without is, and send the same requests."""
+    """When the same operator runs with and without `model=` (typed objects), its callbacks should be called in the same
+    order, and it should send the same requests.
+    """
     calls, requests = await story(True, selector)
     assert (calls, requests) == await story(False, selector)
     assert calls[0] == "reconcile a.test ('a.test/f',)"
@@ -239,7 +243,10 @@ async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: Fa
 
 
 async def test_error_about_decode_recommends_a_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a controller cannot use what `decode` returns, it should point to `model=`, and at once if that is declared."""
+    """When a controller gets an informer whose `decode` function returns something other than a KubeObject, such as a
+    string, the error should recommend `model=`. For the controller's own informer, a declared return type should be
+    enough to raise at registration.
+    """
 
     def name_of(obj: KubeObject) -> str:
         return obj.name
@@ -280,7 +287,9 @@ async def test_invalid_secret_is_logged_without_its_values(
 async def test_part_of_a_model_is_written_as_it_was_read(
     server: FakeApiServer, library: str, typed: bool, caplog: Any
 ) -> None:
-    """When a part of a model is written, it should have the keys and the durations that were read, and no null in an apply."""
+    """When the spec of a model instance is written to a status or to another object, it should keep the JSON keys that
+    were read, such as `podIP`, and encode durations like "5m0s". An apply should omit fields that are None.
+    """
     waits = (tuple[timedelta, ...], (timedelta(minutes=5),))
     part = make(library, pod_ip=(str, ""), from_=(str, ""), max_waits=waits, node_name=(str | None, None))
     model, given = make(library, spec=(part, REQUIRED)), {"podIP": "1", "from": "2"}
@@ -305,7 +314,9 @@ async def test_part_of_a_model_is_written_as_it_was_read(
 
 
 async def test_write_only_class_is_encoded_like_the_model(server: FakeApiServer) -> None:
-    """When a controller with a model writes another class, it should encode field names and durations as for the model."""
+    """When a controller uses `model=` and writes a status class that is not part of that model, it should still use
+    camelCase keys and Go durations, such as `lastWait: 1h0m0s`.
+    """
 
     @attrs.frozen
     class Status:

@@ -25,7 +25,9 @@ def test_invalid_name_is_rejected_with_a_valid_suggestion(name: str, elects: boo
 
 
 async def test_name_that_is_valid_for_its_uses_is_accepted(server: FakeApiServer) -> None:
-    """When a name is valid for all that it is used for, it should be accepted."""
+    """When an operator's name is valid, `Manager` should accept it. The name has to be a valid Lease name only if the
+    manager names its Lease after it.
+    """
     for name in VALID:
         Manager(name, leader_election=True)
     async with server.api_client() as api:

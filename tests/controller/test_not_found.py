@@ -53,7 +53,9 @@ async def error_of(server: FakeApiServer, path: str, fault: faults.Fault) -> Api
 
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT | ABOUT_THE_OBJECT)
 async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, case: str) -> None:
-    """When a request gets a 404, it should mean "gone" only if a Status says so, also after the error was pickled."""
+    """When a request gets a 404, `is_gone` should be true only if the response is a Kubernetes Status about the object,
+    and not, for example, a proxy's error page. Pickling the error should not change the result.
+    """
     error = await error_of(server, CONFIG_MAPS.path("shop", "a"), (NOT_ABOUT_THE_OBJECT | ABOUT_THE_OBJECT)[case])
     assert is_gone(error) == is_gone(pickle.loads(pickle.dumps(error))) == (case in ABOUT_THE_OBJECT)
     assert is_gone(error, "a") == (case in {"the API server's own", "injected with its name"})
@@ -61,7 +63,9 @@ async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, 
 
 @pytest.mark.parametrize("name", ["system:a", 'a "b"  c', "ä"])
 async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str) -> None:
-    """When a name is quoted in the URL or in the message, the object should still count as gone."""
+    """When a missing object's name needs escaping in the URL or the error message, such as "system:a", `is_gone` should
+    still recognize the 404.
+    """
     server.add_resource(CLUSTER_ROLES)
     error = await error_of(server, CLUSTER_ROLES.path(None, name), faults.Pass())
     assert is_gone(error)
@@ -69,7 +73,9 @@ async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str
 
 
 def test_constructed_404_means_gone_unless_the_resource_is_unserved() -> None:
-    """When code constructs a 404 itself, it should mean "gone" unless it was made for a missing resource."""
+    """When code constructs `ApiError(status=404)` without a response, `is_gone` should be true. It should be false for
+    a 500, and for the error that reports an unserved resource.
+    """
     assert is_gone(ApiError("x", status=404))
     assert not is_gone(ApiError('pods "a" not found', status=500))
     assert not is_gone(not_served("the server has no widgets"))

@@ -57,8 +57,8 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
 async def test_reconciles_resume_soon_after_an_outage(
     server: FakeApiServer, replicas: int, outage: int, refusals: int
 ) -> None:
-    """When an outage ends, it should reconcile within 10 s, even after one more rejection. A single replica has
-    restarted, so it may also wait 15 s for its old Lease.
+    """When an API server outage ends, the operator should reconcile within 10 s, even if each informer's first request
+    still fails. A lone replica has restarted, so it may take 15 s more for its old Lease to expire.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.
@@ -93,7 +93,9 @@ async def test_new_leader_skips_the_backoff_of_its_informers(server: FakeApiServ
 async def test_informer_keeps_its_backoff_after_retry_after_or_without_an_outage(
     server: FakeApiServer, status: int, retry_after: int | None, outage: int, retries: bool
 ) -> None:
-    """When the server has sent Retry-After, or the elector has seen no outage, an informer should keep its backoff."""
+    """When Lease renewals succeed again after an outage, an informer that is backing off should retry early, unless it
+    got a 429 or a long Retry-After. Without an outage, it should keep its backoff.
+    """
     async with deployed(server, 1) as (deployment, _):
         refusal = faults.status_answer(status, "", "no", retry_after=retry_after)
         rule = server.faults.add(match(resource=WEBSITES), refusal, times=None)

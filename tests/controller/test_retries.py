@@ -26,7 +26,10 @@ def resize(server, size):
 @pytest.mark.parametrize("lag", [0, 2])
 @pytest.mark.parametrize("verb", ["patch", "patch_status"])
 async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
-    """When a no-op write returns the version of a user's edit and the reconcile fails, it should reconcile that edit."""
+    """When a user edits the spec during a reconcile that then sends a no-op patch and fails, the edit should be
+    reconciled. The patch's response has the edit's resourceVersion, which must not be mistaken for the controller's own
+    write.
+    """
     sizes = []
 
     async def prune(exchange, proceed):

@@ -29,7 +29,9 @@ class Passes(list[int]):
 
 
 async def test_requeue_interval_is_independent_of_the_object_count(server: FakeApiServer) -> None:
-    """When a singleton watches eleven objects and requeues after 2 s, it should reconcile 50 times in 100 s."""
+    """When a singleton (a reconcile loop that is tied to no object) watches eleven objects and requeues after 2 s, it
+    should reconcile once every 2 s, and not once per object.
+    """
     for number in range(11):
         server.create(WEBSITES, website(f"w{number}"))
     passes = Passes(result=Requeue.after(2))
@@ -41,7 +43,9 @@ async def test_requeue_interval_is_independent_of_the_object_count(server: FakeA
 
 @pytest.mark.parametrize("options", [{}, {"decode": lambda obj: obj["spec"]}], ids=["objects", "decoded"])
 async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer, options: dict[str, Any]) -> None:
-    """When several changes or calls of `add` occur during a reconcile, it should reconcile once more."""
+    """When watched objects change, or `add()` is called, several times during one reconcile of a singleton (a reconcile
+    loop that is tied to no object), exactly one more reconcile should follow.
+    """
     passes = Passes(seconds=10)
     async with managing(server.api_client()) as manager:
         singleton = manager.singleton(passes).watches(manager.factory.informer(WEBSITES, **options))
@@ -56,7 +60,9 @@ async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer,
 
 
 async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: FakeApiServer) -> None:
-    """When `changed` is given, it should ignore other updates, but reconcile after a quarantine or a deletion."""
+    """When `manager.singleton(...).watches` has a `changed` filter that compares the spec, a status update should
+    trigger no reconcile, but a spec edit, an object that becomes invalid and a deletion should.
+    """
     server.create(WEBSITES, website())
     passes = Passes()
     async with managing(server.api_client()) as manager:
@@ -72,7 +78,9 @@ async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: 
 
 
 async def test_singleton_sees_its_own_writes(server: FakeApiServer) -> None:
-    """When watches lag, the next reconcile should still see the applied objects, which have no owner."""
+    """When the reconcile function of `Manager.singleton` applies ConfigMaps while the watch lags, each reconcile should
+    find the earlier ConfigMaps in the cache. They should have no owner reference.
+    """
     server.faults.add(match("watch"), faults.Drip(500, chunk=100), times=None)
     seen: list[int] = []
     async with managing(server.api_client()) as manager:
@@ -91,7 +99,9 @@ async def test_singleton_sees_its_own_writes(server: FakeApiServer) -> None:
 
 
 async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a singleton that was added before `start` fails or times out, it should be retried, logged and counted."""
+    """When a function registered with `Manager.singleton` before `start` raises and then times out, it should be
+    retried, with the error in the log and each result counted in `informer_reconcile_total`.
+    """
     registry = CollectorRegistry()
 
     async def sweep(context: Context) -> None:
@@ -112,7 +122,9 @@ async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, ca
 
 
 async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> None:
-    """When one namespace cannot be listed, a controller should begin without it, and a singleton wait for it."""
+    """When one namespace cannot be listed, a controller should reconcile the other namespaces, but a singleton (one
+    reconcile loop for all objects) should wait until every namespace has synced.
+    """
     server.create(WEBSITES, website())
     server.forbid(WEBSITES, namespace="bank")
     passes, runs = Passes(), Calls()

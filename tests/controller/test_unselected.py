@@ -42,8 +42,8 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
 async def test_unselected_object_gets_a_warning_by_default(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object leaves the selector with its finalizer and `unselected` is False, it should get one warning and an
-    Event.
+    """When an object that has the controller's finalizer stops matching the label selector, it should not be finalized
+    by default. One warning and one Event should suggest `unselected=True`.
     """
     for name in ("w", "freed", "deleted"):
         create(server, name)
@@ -63,8 +63,8 @@ async def test_unselected_object_gets_a_warning_by_default(
 
 
 async def test_unselected_object_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
-    """When an object leaves the selector, it should keep an extra watch open only until the object is deleted and
-    finalized.
+    """When a finalizer has `unselected=True` and an object stops matching the label selector, the controller should
+    open a second watch, and close it once that object has been deleted and finalized.
     """
     create(server)
     create(server, "plain")
@@ -82,8 +82,9 @@ async def test_unselected_object_is_watched_only_until_it_is_finalized(server: F
 
 
 async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServer) -> None:
-    """When unselected objects were deleted before startup, it should pass them to `finalize` complete and validated,
-    and retry with backoff.
+    """When a finalizer has `unselected=True` and objects outside the label selector are already terminating at startup,
+    the cleanup function should get each full object, or a `QuarantinedObject` if it is invalid, and be retried with
+    backoff.
     """
     for name, timeout in (("good", "1m"), ("bad", "1")):
         server.create(WEBSITES, named(f"a/{name}", finalizers=[FINALIZER]) | {"spec": {"timeout": timeout}})
@@ -121,7 +122,9 @@ async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServ
 
 
 async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
-    """When a pod has left a selected phase, it should be finalized, but not by the agent of another node."""
+    """When a per-node controller has the field selector `status.phase=Running,spec.nodeName=here` and
+    `unselected=True`, it should finalize a deleted pod of its node that is not Running, but no pod of another node.
+    """
     server.add_resource(PODS)
     for node in ("here", "there"):
         server.create(PODS, named(f"a/{node}", finalizers=[FINALIZER]) | {"spec": {"nodeName": node}})
@@ -137,7 +140,9 @@ async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiS
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(server: FakeApiServer, seed: int) -> None:
-    """When labels come and go among deletions, lost watches and failures, it should finalize all that is deleted and nothing else."""
+    """When objects randomly enter and leave the label selector while watches expire and requests fail, a finalizer with
+    `unselected=True` should run for every deleted object and for no other.
+    """
     rng, calls, deleted = random.Random(seed), Calls(), set()
     for name in "uvwxyz":
         create(server, name)

@@ -44,7 +44,7 @@ def now() -> float:
 
 
 async def test_a_key_is_handed_out_once() -> None:
-    """When a key is added several times before it is taken, it should be handed out once."""
+    """When the same key is added to a `WorkQueue` several times before a worker takes it, `get` should return it once."""
     queue: WorkQueue[str] = WorkQueue()
     for key in "aabab":
         queue.add(key)
@@ -53,7 +53,9 @@ async def test_a_key_is_handed_out_once() -> None:
 
 
 async def test_one_worker_per_key() -> None:
-    """When a key is added while a worker has it, it should come once more, and only after `done`."""
+    """When a key is added to a `WorkQueue` while a worker is processing it, `get` should return it once more, but only
+    after that worker has called `done`.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     item = await take(queue)
@@ -66,7 +68,9 @@ async def test_one_worker_per_key() -> None:
 
 @pytest.mark.parametrize("woken", [True, False])
 async def test_cancelled_get_loses_no_key(woken: bool) -> None:
-    """When a `get` is cancelled, even in the moment in which a key came for it, another one should get the key."""
+    """When one of two waiting `WorkQueue.get` calls is cancelled, even just after a new key has woken it, the other
+    call should receive the key.
+    """
     queue: WorkQueue[str] = WorkQueue()
     tasks = [asyncio.create_task(queue.get()) for _ in range(2)]
     await asyncio.sleep(0.1)
@@ -83,7 +87,9 @@ async def test_cancelled_get_loses_no_key(woken: bool) -> None:
 
 @pytest.mark.parametrize(("first", "second"), [(10, 5), (5, 10), (5, 5)])
 async def test_earlier_of_two_delays_applies(first: float, second: float) -> None:
-    """When a key is added with two delays, it should come once, at the earlier time."""
+    """When a key is added to a `WorkQueue` with delays of 5 s and 10 s, in either order, `get` should return it once,
+    after 5 s.
+    """
     queue: WorkQueue[str] = WorkQueue()
     start = now()
     queue.add("a", after=first)
@@ -96,7 +102,9 @@ async def test_earlier_of_two_delays_applies(first: float, second: float) -> Non
 
 
 async def test_an_add_replaces_a_delay() -> None:
-    """When a delayed key is added without a delay, it should come once, now."""
+    """When a key is added to a `WorkQueue` with a delay and then without one, `get` should return it immediately, and
+    not again after the delay.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", after=10)
     queue.add("a")
@@ -106,7 +114,9 @@ async def test_an_add_replaces_a_delay() -> None:
 
 
 async def test_processing_a_key_discards_its_pending_delay() -> None:
-    """When a delayed key is processed early, only the new result should decide when it is due again."""
+    """When a key in a `WorkQueue` is scheduled for later but gets processed early, the old schedule should be
+    discarded, so that only the result passed to `done` decides when the key is next due.
+    """
     queue: WorkQueue[str] = WorkQueue()
     start = now()
     queue.add("a")
@@ -125,7 +135,9 @@ async def test_processing_a_key_discards_its_pending_delay() -> None:
 
 @pytest.mark.parametrize("failures", [1, 2, 3, 11, 12, 1000, 10**9])
 def test_backoff_doubles_up_to_its_maximum(failures: int) -> None:
-    """When a key fails again and again, its delay should double up to the maximum, jitter included, and never overflow."""
+    """When the failure count grows, even to a billion, `Backoff.delay` should double with each failure and never exceed
+    `maximum`, even with jitter.
+    """
     for rng in (lambda: 0.0, lambda: 0.999):
         delay = Backoff(initial=0.2, maximum=300.0, jitter=0.2, rng=rng).delay(failures)
         plain = 0.2 * 2 ** (failures - 1) if failures < 12 else math.inf
@@ -134,7 +146,9 @@ def test_backoff_doubles_up_to_its_maximum(failures: int) -> None:
 
 
 async def test_failure_count_grows_until_a_success() -> None:
-    """When a key keeps failing, it should increase the count and the delay, and reset both after any other result."""
+    """When a worker keeps passing an error to `WorkQueue.done`, the key's failure count and retry delay should grow. A
+    result that is not an error, such as a `Requeue`, should reset both.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     for failures in range(4):
@@ -151,7 +165,9 @@ async def test_failure_count_grows_until_a_success() -> None:
 
 @pytest.mark.parametrize("result", [Requeue.NOW, Requeue.after(0.001)])
 async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
-    """When every result asks for an immediate requeue, it should delay the key by `Backoff.initial`."""
+    """When a worker always passes `Requeue.NOW` or a tiny delay to `WorkQueue.done`, the queue should delay the key by
+    `Backoff.initial` each time, to prevent a busy loop.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     start = now()
     queue.add("a")
@@ -161,7 +177,9 @@ async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
 
 
 async def test_early_failure_keeps_the_scheduled_retry() -> None:
-    """When a failing key changes, it should be handled at once; if that fails too, the pending retry should stay as it was."""
+    """When a key that is waiting for a retry is added to the `WorkQueue` again, it should be processed at once. If that
+    extra attempt fails, the failure count and the time of the retry should stay unchanged.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     for _ in range(5):
@@ -179,7 +197,9 @@ async def test_early_failure_keeps_the_scheduled_retry() -> None:
 
 
 async def test_key_added_during_a_failure_is_due_at_once() -> None:
-    """When a key is added while its worker fails, it should be due at once, and keep its scheduled retry."""
+    """When a key is added to the `WorkQueue` during an attempt that then fails, it should be processed again at once.
+    If that attempt fails too, the retry delay should not grow.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     item = await take(queue)
@@ -207,7 +227,9 @@ async def test_early_success_cancels_the_retry() -> None:
 
 
 async def test_a_busy_object_does_not_push_its_backoff_up() -> None:
-    """When a key always fails and changes all the time, its retries should be no later than those of a quiet one."""
+    """When two keys in a `WorkQueue` always fail and one is also added ten times a second, the extra attempts should
+    not inflate its failure count, which determines the backoff.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     failures = {"quiet": 0, "busy": 0}
 
@@ -239,7 +261,9 @@ async def test_keys_are_ordered_by_priority_and_then_by_arrival() -> None:
 
 
 async def test_raised_key_goes_to_the_back_of_its_new_priority() -> None:
-    """When a waiting key gets a higher priority, it should go behind those that have it already."""
+    """When a key in a `WorkQueue` is added again with a higher priority, it should queue behind the keys that already
+    have that priority.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", priority=-100)
     queue.add("b")
@@ -258,7 +282,9 @@ async def test_requeued_key_keeps_its_priority(result: Requeue | BaseException) 
 
 
 async def test_every_fifth_key_is_the_oldest() -> None:
-    """When keys of a high priority never end, every fifth key should be the one that has waited longest."""
+    """When high-priority keys keep arriving, every fifth `WorkQueue.get` should return the key that has waited longest,
+    so that low-priority keys do not starve.
+    """
     queue: WorkQueue[int] = WorkQueue()
     for key in range(4):
         queue.add(-1 - key, priority=-100)
@@ -272,7 +298,9 @@ async def test_every_fifth_key_is_the_oldest() -> None:
 
 
 async def test_a_raised_key_is_as_old_as_before() -> None:
-    """When a waiting key gets a higher priority, it should still count from when it came."""
+    """When a key in a `WorkQueue` is added again with a higher priority, it should keep its arrival time, so that the
+    fifth `get`, which serves the oldest key, still returns it.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("old", priority=-100)
     for key in "abcdef":
@@ -282,7 +310,9 @@ async def test_a_raised_key_is_as_old_as_before() -> None:
 
 
 async def test_live_changes_overtake_a_backlog() -> None:
-    """When 10,000 keys wait since the start, a change should wait for a few of them and not for all."""
+    """When a `WorkQueue` has a backlog of 10,000 low-priority keys, as after startup, a key added with normal priority
+    should be one of the next two processed.
+    """
     queue: WorkQueue[int] = WorkQueue()
     for key in range(10_000):
         queue.add(key, priority=-100)
@@ -292,7 +322,9 @@ async def test_live_changes_overtake_a_backlog() -> None:
 
 
 async def test_done_rejects_a_released_or_foreign_item() -> None:
-    """When an item is given back twice, or to another queue, it should say so and leave the queue as it is."""
+    """When `WorkQueue.done` is called twice for an item, or with an item of another queue, it should raise ValueError
+    and leave the queue unchanged.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     item = await take(queue)
@@ -320,7 +352,9 @@ async def test_done_rejects_a_result_of_the_wrong_type(result: Any) -> None:
 
 
 async def test_a_healthy_key_takes_no_memory() -> None:
-    """When a key is done and not due again, nothing should refer to it, whatever it went through before."""
+    """When a key is finally processed successfully after delays, failures and priority changes, the `WorkQueue` should
+    keep no reference to it.
+    """
 
     class Key:
         pass
@@ -351,7 +385,9 @@ async def test_cancelled_delays_take_no_memory() -> None:
 
 
 async def test_shut_down_makes_every_get_return_none() -> None:
-    """When the queue is shut down, every `get` should return None at once, and nothing should come any more."""
+    """When `WorkQueue.shut_down` is called, every waiting and later `get` should return None at once, and keys that are
+    added or become due afterwards should be ignored.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("held")
     item = await take(queue)
@@ -406,7 +442,9 @@ async def test_busy_workers_do_not_starve_the_event_loop() -> None:
 
 
 async def test_due_keys_are_moved_in_batches() -> None:
-    """When thousands of delayed keys are due in one moment, the loop should get its turns between them."""
+    """When 2,000 delayed keys become due at the same moment, the `WorkQueue` should enqueue them in small batches, so
+    that it does not block the event loop.
+    """
     queue: WorkQueue[int] = WorkQueue()
     for key in range(2_000):
         queue.add(key, after=1)

@@ -283,7 +283,9 @@ async def test_response_just_before_the_deadline_renews_the_lease(
 
 
 async def test_leader_recognizes_its_record_after_many_rejected_writes(server: FakeApiServer) -> None:
-    """When reads work and a hundred writes in a row fail before the deadline, the leader should still know its own record."""
+    """When over a hundred Lease updates in a row get a 503 before the renew deadline while reads succeed, the leader
+    should still recognize the stored Lease as its own and remain the leader.
+    """
     async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
         rule = server.faults.add(match("update", LEASES), TROUBLES["503"], times=110)
         await asyncio.sleep(6)
@@ -342,8 +344,8 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
 
 @pytest.mark.parametrize("steps", range(6))
 async def test_second_cancellation_does_not_release_a_kept_lease(server: FakeApiServer, api: Any, steps: int) -> None:
-    """When the caller is cancelled twice after `keep_lease`, at any step of the cleanup, it should not release the
-    Lease.
+    """When a leader has called `keep_lease()`, so that the Lease expires instead of being released, cancelling its task
+    twice should not release the Lease, wherever the second cancellation interrupts the cleanup.
     """
     async with candidates(api) as (one,):
         await asyncio.sleep(5)
@@ -401,7 +403,9 @@ async def test_leader_survives_lost_responses(server: FakeApiServer, api: Any) -
 
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_lease_is_renewed_despite_an_exhausted_connection_pool(server: FakeApiServer, package: str) -> None:
-    """When no connection of the caller's client is free or alive, the lease should be renewed all the same."""
+    """When a hanging request occupies the only connection in the API client's pool, `LeaderElector` should still
+    acquire and renew the Lease.
+    """
     async with open_client(package, server.url, connection_pool_maxsize=1) as api:
         server.faults.add(match("list", LEASES), faults.NoAnswer())
         path, arguments = LEASES.path("default"), {"auth_settings": ["BearerToken"]}
@@ -436,7 +440,9 @@ async def test_elector_accepts_a_wrapped_client(server: FakeApiServer, api: Any)
 
 @pytest.mark.long
 async def test_silent_connection_is_replaced_before_the_deadline(server: FakeApiServer, api: Any) -> None:
-    """When the connection of the renewals goes silent, the next one should get through in time over a new one."""
+    """When a Lease renewal never gets a response, `LeaderElector` should retry over a new connection before the renew
+    deadline, and remain the leader.
+    """
     async with candidates(api) as [leader]:
         for _ in range(5):
             await asyncio.sleep(15)
@@ -519,7 +525,9 @@ async def test_release_gives_up_on_a_silent_server(server: FakeApiServer, api: A
 
 
 async def test_check_raises_after_the_loop_was_blocked_past_the_deadline(server: FakeApiServer, api: Any) -> None:
-    """When code goes on after the event loop was blocked for too long, its next check should stop it, before any timer fires."""
+    """When the event loop was blocked past the renew deadline, `leadership.check()` should raise NotLeaderError
+    immediately, although no timer has had a chance to fire.
+    """
     loop = asyncio.get_running_loop()
     with pytest.raises(NotLeaderError, match="not renewed for 10 s"):
         async with LeaderElector(api, "operator").lead() as leadership:
@@ -718,7 +726,9 @@ def suspend(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
 async def test_suspension_past_the_deadline_ends_the_leadership(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
-    """When the leader's machine wakes after the deadline, `check` should raise at once, and the body should be cancelled."""
+    """When the leader's machine is suspended and resumes after the renew deadline, `leadership.check()` should raise
+    NotLeaderError at once, and the `lead` block should be cancelled.
+    """
     fatal: list[str] = []
     async with candidates(api, on_fatal=fatal.append) as [leader]:
         await asyncio.sleep(1)

@@ -112,7 +112,9 @@ async def test_get_returns_an_instance_of_the_model(server, model):
     ],
 )
 async def test_inconclusive_response_raises_instead_of_returning_none(server, answer):
-    """When a response neither has the object nor proves that it is missing, it should raise and not return None."""
+    """When a response neither contains the object nor proves that it is missing, such as a proxy's HTML 404 page,
+    `Context.get` should raise ApiError instead of returning None.
+    """
     server.faults.add(match("get", CONFIG_MAPS), answer)
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="GET /api/v1/namespaces/shop/configmaps/c"):
@@ -173,7 +175,9 @@ async def test_errors_contain_no_sensitive_values(server, caplog, resource, mode
     ],
 )
 async def test_invalid_argument_raises_without_a_request(server, resource, name, options, error, message):
-    """When an argument is wrong, it should say so without a request."""
+    """When `Context.get` has an invalid argument, such as an empty name or a namespace for a Node, it should raise an
+    error that explains the mistake, and send no request.
+    """
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
             await step(lambda context: context.get(resource, name, **options))
@@ -208,7 +212,9 @@ async def test_earlier_get_does_not_make_a_patch_a_noop(server):
 
 
 async def test_get_does_not_refresh_the_precondition_of_an_exact_patch(server):
-    """When the reconciled object is read again, an exact patch should still fail for a change that came before."""
+    """When another client edits the object being reconciled, `Context.patch(exact=True)` (optimistic concurrency)
+    should fail with 409, even if the reconcile has since read the edit with `Context.get`.
+    """
 
     async def patch(context):
         server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop")

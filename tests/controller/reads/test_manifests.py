@@ -102,7 +102,9 @@ async def test_removed_kind_is_forgotten_within_five_minutes(server):
 
 @pytest.mark.parametrize("write", ["apply", "create", "get_or_create"])
 async def test_kind_is_usable_in_the_reconcile_that_writes_its_crd(server, write):
-    """When the reconcile writes the CRD of a kind that was just missing, it should be able to apply such an object."""
+    """When `Context.resource_for` fails for an unknown kind and the reconcile then installs the CRD, the same reconcile
+    should be able to look up that kind and apply an object of it.
+    """
     server.install_crds = True
 
     async def install(context):
@@ -123,7 +125,9 @@ async def install_and_ask(context, definition=None):
 
 
 async def test_waits_until_a_written_crd_is_established(server):
-    """When the CRD takes five seconds to be established, it should wait, and later applies should cost no discovery."""
+    """When a reconcile applies a CRD that takes five seconds to be established, `Context.resource_for` should wait for
+    its kind. Repeating the apply and the lookup should send no more discovery requests.
+    """
 
     def slowly(context):
         asyncio.get_running_loop().call_later(5, server.add_resource, GADGETS)
@@ -165,7 +169,9 @@ async def test_recreated_crd_replaces_the_cached_resource(server):
 
 
 async def test_result_is_sensitive_if_the_informers_resource_is(server):
-    """When an informer declares the resource sensitive, the result should equal that resource."""
+    """When an informer's `Resource` has `sensitive=True`, which keeps values out of logs, `Context.resource_for` should
+    return an equally sensitive `Resource` for a manifest of that kind.
+    """
     sensitive = Resource("gadgets.test", "v1", "gadgets", sensitive=True)
     server.add_resource(GADGETS)
     async with stepping(server, lambda manager, _: manager.factory.informer(sensitive)) as step:
@@ -183,7 +189,9 @@ async def test_served_kind_whose_name_ends_in_list_is_found(server):
 
 
 async def test_stored_resource_is_preferred_among_two_of_one_kind(server):
-    """When an action has the same kind as a stored resource, it should choose the stored one."""
+    """When discovery lists two resources of the same kind, one that supports only `create` and one that supports `get`,
+    `Context.resource_for` should return the one that supports `get`.
+    """
     entry = {"kind": "Gadget", "namespaced": True}
     entries = [entry | {"name": "builtgadgets", "verbs": ["create"]}, entry | {"name": "gadgets", "verbs": ["get"]}]
     server.faults.add(DISCOVERY, faults.Answer(200, {"resources": entries}))
@@ -212,7 +220,9 @@ async def test_stored_resource_is_preferred_among_two_of_one_kind(server):
     ],
 )
 async def test_manifest_without_a_valid_type_is_rejected(server, manifest, error, message):
-    """When the manifest names no valid type, it should say what is wrong."""
+    """When a manifest is not a single object, or its apiVersion or kind is missing or wrong (such as "configmap"),
+    `Context.resource_for` should raise an error that explains the mistake.
+    """
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
             await step(lambda context: context.resource_for(manifest))

@@ -72,8 +72,8 @@ def is_apply(request):
 
 
 async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
-    """When fields taken from an older API version have the same names now, it should remove the obsolete ones after one
-    managedFields patch.
+    """When `apply(take_fields_of=["old"])` takes over fields that manager "old" wrote in v1beta1 and that have the same
+    names in v1, it should patch managedFields once, and remove the fields that the body omits.
     """
     create(server, {"size": 2, "old": 1}, entry("old", "v1beta1", "size", "old"))
     async with stepping(server) as step:
@@ -82,7 +82,9 @@ async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
 
 
 async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
-    """When taken fields have other names in older API versions, it should patch managedFields once per version."""
+    """When `apply(take_fields_of=["old"])` takes over fields that manager "old" wrote under other names in v1alpha1 and
+    v1beta1, it should patch managedFields once per API version.
+    """
     create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
     for version in ("v1alpha1", "v1beta1"):
         server.add_resource(evolve(POOLS, version=version))
@@ -94,8 +96,8 @@ async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
 
 
 async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog):
-    """When the server keeps a field taken from an older API version, it should return the field to its manager, warn,
-    and not take it again.
+    """When `apply(take_fields_of=...)` takes over a v1beta1 field that the server does not remove, such as a defaulted
+    one, it should return the field to its previous manager, warn once, and not try again.
     """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
@@ -109,8 +111,8 @@ async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog
 
 
 async def test_own_older_entry_takes_only_fields_of_its_version(server):
-    """When the operator's managedFields entry has renamed fields of an older API version, it should first take only
-    fields of that version.
+    """When the operator's own managedFields entry is still in v1beta1, whose field names differ from v1,
+    `apply(take_fields_of=...)` should begin by moving only the other manager's v1beta1 fields into that entry.
     """
     ours = entry("websites", "v1beta1", "count", operation="Apply")
     create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
@@ -142,7 +144,9 @@ async def test_subresource_and_own_apply_entries_are_not_taken(server):
     ],
 )
 async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, answer, is_given_back):
-    """When restoring field ownership fails, it should retry after a conflict or a Retry-After, and otherwise warn."""
+    """When `apply(take_fields_of=...)` is rejected and the patch that returns the fields to their previous manager also
+    fails, that patch should be retried after a 409 or a Retry-After. A 403 should log a warning.
+    """
     create(server, {"size": 2, "old": 1}, entry("old", "v1", "size", "old"))
     rewrite = match(when=lambda one: b"managedFields" in one.body)
     server.faults.add(rewrite, faults.Pass())
@@ -158,7 +162,9 @@ async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, an
 
 
 async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
-    """When an apply fails although the server has stored it, its fields should stay ours."""
+    """When the server stores an `apply(take_fields_of=...)` but the response is cut off, the operator should keep
+    ownership of the applied fields instead of rolling managedFields back.
+    """
     create(server, {"old": 1}, entry("old", "v1", "old"))
     server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
     async with stepping(server) as step:
@@ -168,7 +174,9 @@ async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
 
 
 async def test_failed_ownership_transfer_is_not_rolled_back(server):
-    """When the patch that takes field ownership fails, it should send no patch to restore ownership."""
+    """When the managedFields patch with which `apply(take_fields_of=...)` takes over fields gets a 500, the apply
+    should raise and send no rollback patch.
+    """
     create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
     async with stepping(server) as step:
@@ -178,8 +186,8 @@ async def test_failed_ownership_transfer_is_not_rolled_back(server):
 
 
 async def test_ownership_rollback_keeps_a_concurrent_edit(server):
-    """When a user edits fields before a rejected apply restores their ownership, it should leave the user as their
-    owner.
+    """When a user edits fields while an `apply(take_fields_of=...)` is being rejected, the rollback of managedFields
+    should leave the user as the owner of the edited fields.
     """
     ours = entry("websites", "v1", "size", "ours", operation="Apply")
     create(server, {"size": 1, "ours": 1, "a": 1, "b": 1}, entry("old", "v1", "a", "b"), ours)

@@ -79,7 +79,9 @@ def recreate(server, **metadata):
     ],
 )
 async def test_owned_apply_sends_the_expected_requests_per_cache_type(server, cache, again, changed, restarted):
-    """When an owned object is applied again, changed, and applied after a restart, it should need only these requests."""
+    """When `Context.apply` creates a dependent, repeats the body, changes it, and repeats it after a restart, it should
+    send only the requests listed for each type of cache. With a full cache, neither repeat sends a request.
+    """
     async with stepping(server, CACHES[cache]) as step:
         sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
     async with stepping(server, CACHES[cache]) as step:
@@ -134,7 +136,9 @@ async def test_unowned_apply_needs_no_read_or_precondition(server):
     [(False, {}, "apply!"), (True, {}, "peek, apply!"), (False, {"take_fields_of": ["nobody"]}, "peek, apply!")],
 )
 async def test_stripped_managed_fields_are_read_only_if_needed(server, site, further_owner, options, expected):
-    """When the cache strips managedFields, the apply should read them only if the controller reference is not enough."""
+    """When the cache strips managedFields, `Context.apply` should read the live object first only if that object has a
+    second owner or `take_fields_of` is given.
+    """
     other = server.create(WEBSITES, website("b"))
     references = [reference(site, controller=True), *([reference(other)] if further_owner else [])]
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=references))
@@ -143,28 +147,36 @@ async def test_stripped_managed_fields_are_read_only_if_needed(server, site, fur
 
 
 async def test_uid_in_the_body_forces_a_live_ownership_check(server):
-    """When the body has a uid, which replaces ours in the request, ownership should be checked on the live object."""
+    """When the caller's body has a uid, `Context.apply` cannot use the cached UID as a precondition, so it should read
+    the live object to check who owns it.
+    """
     async with stepping(server, owning()) as step:
         uid = (await step(applying())).uid
         assert await step.sends(applying(CHANGED | {"metadata": {"name": "c", "uid": uid}})) == "peek, apply!"
 
 
 async def test_releasing_shared_fields_does_not_create_the_object(server):
-    """When shared fields are given up and the object does not exist, it should not be created."""
+    """When `apply(shared=True)` gives up its fields by applying only a name, and the object does not exist, it should
+    not create the object.
+    """
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "peek 404"
     assert server.objects(CONFIG_MAPS) == []
 
 
 async def test_releasing_shared_fields_of_a_cached_object_needs_no_read(server):
-    """When shared fields are given up in a cached object, it should need no read."""
+    """When `apply(shared=True)` gives up its fields by applying only a name, and the object is cached, it should send
+    the apply without a read.
+    """
     async with stepping(server, owning()) as step:
         await step(applying(shared=True))
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "apply"
 
 
 async def test_adopt_false_creates_an_object_deleted_since_it_was_read(server):
-    """When a foreign object was deleted since an earlier call read it, adopt=False should create it and not reject it."""
+    """When a reconcile has read another client's ConfigMap that is then deleted, `apply(adopt=False)` should create the
+    ConfigMap instead of rejecting it as someone else's.
+    """
     server.create(CONFIG_MAPS, THEIRS)
 
     async def act(context):
@@ -178,7 +190,9 @@ async def test_adopt_false_creates_an_object_deleted_since_it_was_read(server):
 
 
 async def test_second_uncached_apply_builds_on_the_first_response(server):
-    """When a reconcile applies an uncached object twice, the second apply should build on the first response."""
+    """When a reconcile applies two different bodies to an uncached object, the second apply should take its
+    precondition from the first response, and need neither a read nor a retry.
+    """
 
     async def act(context):
         await applying()(context)
@@ -224,7 +238,9 @@ async def test_apply_is_compared_with_the_newer_of_two_caches(server, stale):
 
 
 async def test_apply_of_a_normalized_value_stays_a_noop(server):
-    """When the server normalizes an applied value, it should skip the repeated apply even after unrelated changes."""
+    """When the server stores an applied body in another form, for example by dropping a null value, `Context.apply`
+    should still skip repeats of that body, even after unrelated changes to the object.
+    """
     body = config_map() | {"data": {"a": "b", "dropped": None}}
     async with stepping(server, owning()) as step:
         await step(applying(body))
@@ -234,7 +250,9 @@ async def test_apply_of_a_normalized_value_stays_a_noop(server):
 
 
 async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
-    """When a second body was skipped as a no-op, it should still send an apply that returns to the first body."""
+    """When the operator applies body A, and skips body B because another replica has already applied it, applying A
+    again should send a request.
+    """
     async with stepping(server, owning()) as step:
         await step(applying(owned=False))
         async with stepping(server) as other_shard:
@@ -244,7 +262,9 @@ async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
 
 
 async def test_proven_noop_needs_no_second_read(server):
-    """When a read has proved a no-op, the next reconcile should need no read while the object stays unchanged."""
+    """When only metadata is cached and a live read has shown that a repeated apply is a no-op, the next reconcile
+    should skip that apply without a read, as long as the object is unchanged.
+    """
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
         touch(server)
@@ -276,7 +296,9 @@ async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer,
 
 
 async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
-    """When an informer watches the object but keeps only a decoded value, a repeated apply should be replaced by a read."""
+    """When the informer caches only the result of a `decode` function, a repeated `Context.apply` should read the live
+    object and skip the write.
+    """
 
     def setup(manager, _):
         manager.factory.informer(CONFIG_MAPS, decode=len, field_selector="metadata.name=c")
@@ -354,7 +376,9 @@ async def test_conflict_with_retry_after_is_retried_without_a_read(server):
 
 
 async def test_object_recreated_during_a_retry_after_is_a_conflict(server):
-    """When an identical object replaces ours while the apply waits, it should be a conflict and not a no-op."""
+    """When an object is deleted and recreated with the desired content while `Context.apply` waits for a Retry-After,
+    the apply should raise 409 instead of being skipped as a no-op.
+    """
 
     async def replace_by_an_identical_one(exchange, proceed):
         server.delete(CONFIG_MAPS, "c", namespace="shop")
@@ -398,7 +422,9 @@ def invalid(field, message="Invalid value"):
     ],
 )
 async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server, exists, options, answer, expected):
-    """When a body is rejected, the object should be read only if its other fields could be the cause."""
+    """When an apply is rejected, `Context.apply` should read the object to look for another manager's clashing field
+    only if the error is a 422 that names a field, and the object may already exist.
+    """
     async with stepping(server, owning()) as step:
         if exists:
             await step(applying())
@@ -421,7 +447,10 @@ async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server
     ],
 )
 async def test_rejection_names_the_manager_of_the_clashing_field(server, field, message, is_theirs):
-    """When a rejected field clashes with one that the body lacks, the error should name only the manager of that field."""
+    """When an apply is rejected because of a stored field that the body omits, such as an env `value` beside the
+    applied `valueFrom`, the error should suggest `take_fields_of` with that field's manager. Other rejections should
+    get no such hint.
+    """
     theirs = {"spec": {"env": [{"name": "A", "value": "1"}], "extra": {"size": 1}}}
     server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}})
     entry = {"manager": "person", "operation": "Update", "apiVersion": WEBSITES.api_version, "fieldsType": "FieldsV1"}
@@ -498,7 +527,9 @@ async def test_handover_command_has_a_namespace_only_if_namespaced(server):
     ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
 )
 async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt, force):
-    """When adopt=False has not seen the object, the apply should not force, in case the object exists after all."""
+    """When `apply(adopt=False)` expects to create the object, it should send force=false, in case someone else's object
+    exists after all. It should force an update of the operator's own object.
+    """
     async with stepping(server, owning()) as step:
         if exists:
             await step(applying())
@@ -508,8 +539,8 @@ async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
 async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
-    """When the body has ownerReferences, it should get the applied-by annotation unless the reconciled object is the
-    controller.
+    """When the body of `apply(adopt=False)` has ownerReferences, the object should get the applied-by annotation, which
+    identifies it as the operator's, unless its controller is the object being reconciled.
     """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
@@ -519,7 +550,9 @@ async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, 
 
 
 async def test_naming_the_controller_does_not_bypass_adopt_false(server):
-    """When the body names the object's controller, adopt=False should accept the object only if we have applied it before."""
+    """When an object has another controller and the body repeats that owner reference, `apply(adopt=False)` should
+    still raise, unless the operator has applied the object before.
+    """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]))
     body = CHANGED | {"metadata": {"name": "c", "ownerReferences": [owner]}}
@@ -537,7 +570,9 @@ async def test_naming_the_controller_does_not_bypass_adopt_false(server):
 
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_fight_warning_suggests_shared_only_if_it_is_unused(server, caplog, options):
-    """When our field keeps being removed, shared=True should be suggested only to an apply that does not use it."""
+    """When another client keeps removing an applied field, the warning should name the field, and suggest `shared=True`
+    (one field manager per reconciled object) only if the apply does not already use it.
+    """
     server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
     async with stepping(server, owning()) as step:
@@ -549,7 +584,9 @@ async def test_fight_warning_suggests_shared_only_if_it_is_unused(server, caplog
 
 
 async def test_repeated_apply_of_an_unobserved_object_is_not_a_fight(server, caplog):
-    """When an informer decodes the object and its read is forbidden, a repeated apply should not count as a fight."""
+    """When every apply must be sent because the cache holds only `decode` results and reading the object is forbidden,
+    the controller should not warn that another client is reverting its writes.
+    """
 
     def setup(manager, _):
         manager.factory.informer(CONFIG_MAPS, decode=len)
@@ -562,7 +599,9 @@ async def test_repeated_apply_of_an_unobserved_object_is_not_a_fight(server, cap
 
 
 async def test_fight_in_a_finalizer_backs_off(server):
-    """When a finalizer's write keeps being undone, it should back off as a reconcile would."""
+    """When another client keeps deleting a ConfigMap that a finalizer's cleanup function applies, the controller should
+    back off between calls of that function, as it does between reconciles.
+    """
 
     async def finalize(_, context):
         await applying(owned=False)(context)
@@ -577,7 +616,9 @@ async def test_fight_in_a_finalizer_backs_off(server):
 
 
 async def test_spec_edit_ends_the_fight_backoff(server):
-    """When a user edits the spec while the key is backing off from a fight, it should be reconciled at once."""
+    """When a Website's reconciles are backing off because another client keeps deleting its ConfigMap, an edit of the
+    Website's spec should be reconciled at once.
+    """
     after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
     async with stepping(server) as step:
         for _ in range(8):
@@ -639,7 +680,9 @@ async def test_unchanged_keyed_list_is_not_applied_after_a_restart(server):
 
 @pytest.mark.parametrize("other", [{"label_selector": "a=b"}, {"namespace": "other"}], ids=str)
 async def test_noop_is_proven_by_the_informer_that_has_the_object(server, other):
-    """When the first informer of a resource does not cover the object, the second should still prove a no-op."""
+    """When a resource has two informers and the object is outside the first one's selector or namespace,
+    `Context.apply` should use the second cache to skip a repeated apply.
+    """
 
     def setup(manager, _):
         manager.factory.informer(CONFIG_MAPS, **other)
@@ -650,7 +693,9 @@ async def test_noop_is_proven_by_the_informer_that_has_the_object(server, other)
 
 
 async def test_apply_reads_the_reconciled_object_after_an_unknown_outcome(server):
-    """When a write to the reconciled object had an unknown outcome, an apply should read it, so as never to recreate it."""
+    """When a patch of the object being reconciled gets a 500, so that its outcome is unknown, a later apply to that
+    object should read it first, to avoid recreating a deleted object.
+    """
     server.faults.add(match("patch", WEBSITES), BROKEN)
 
     async def act(context):
@@ -678,7 +723,9 @@ async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(serv
 
 
 async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
-    """When shared fields are released with adopt=False, it should send the apply whoever created the object."""
+    """When `apply(shared=True, adopt=False)` only gives up its fields by applying a bare name, it should be sent even
+    though another client created the object.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True, adopt=False)) == "peek, apply"

@@ -40,7 +40,9 @@ def create_deployment(server, **spec: Any) -> None:
 @each_library
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "6"))))
 async def test_generated_reconciles_keep_the_other_clients_edits(server, library, seed):
-    """When writes meet another client's edits and a lagging cache, it should keep the last change of each field."""
+    """When randomly generated reconciles write model instances while another client edits the object and the cache
+    lags, each field should keep the value from whoever changed it last.
+    """
     flowing = holding_events(server)
     flowing.set()
     async with server.api_client() as api:
@@ -54,7 +56,9 @@ async def test_generated_reconciles_keep_the_other_clients_edits(server, library
 
 @pytest.mark.parametrize("first", ["patch_status", "patch"])
 async def test_exact_conflicts_after_an_own_write(server, first):
-    """When the response to an own write includes a user's new list item, it should still fail an exact patch."""
+    """When a user appends to a list during a reconcile, `patch(exact=True)` (optimistic concurrency) should fail with
+    409, even if an earlier write of that reconcile has returned a resourceVersion that includes the user's edit.
+    """
 
     async def act(site, context):
         with server.drop_events():
@@ -67,7 +71,9 @@ async def test_exact_conflicts_after_an_own_write(server, first):
 
 
 async def test_exact_tolerates_a_stamp_on_an_own_write(server):
-    """When an own patch comes back with an annotation, as from a webhook, it should accept a later exact patch."""
+    """When the response to a reconcile's patch has an extra annotation, as a mutating webhook would add, a later
+    `patch(exact=True)` (optimistic concurrency) in that reconcile should still succeed.
+    """
 
     async def act(_, context):
         before_writes(server, lambda: touch(server, WEBSITES, "a"))
@@ -78,7 +84,9 @@ async def test_exact_tolerates_a_stamp_on_an_own_write(server):
 
 
 async def test_whole_instance_is_accepted_after_own_status_writes(server):
-    """When only the reconcile's status writes came before, it should accept a patch with the whole instance."""
+    """When a reconcile patches the status and then passes its whole model instance to `Context.patch`, the patch should
+    succeed, although the status write has outdated the instance's resourceVersion.
+    """
 
     async def act(site, context):
         await context.patch_status({"size": 1})
@@ -93,7 +101,9 @@ async def test_whole_instance_is_accepted_after_own_status_writes(server):
 
 @pytest.mark.parametrize("writer", ["another client", "the reconcile"])
 async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, writer):
-    """When the spec is known to have changed, it should reject a patch with the whole instance that was read before."""
+    """When the reconcile or another client has changed the spec since a model instance was read, passing that whole
+    instance to `Context.patch` should fail with 409.
+    """
 
     async def act(site, context):
         if writer == "another client":
@@ -113,7 +123,9 @@ async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, write
 @pytest.mark.parametrize("cached", [True, False])
 @pytest.mark.parametrize("which", [0, 1])
 async def test_each_get_has_its_own_baseline(server, cached, which):
-    """When an object is read twice while it is being scaled, it should keep the scale whichever instance is patched."""
+    """When `Context.get` reads a Deployment twice and another client changes `spec.size` after each read, a patch with
+    either edited instance should write only the edited field, and keep the latest size.
+    """
     create_deployment(server, size=3)
 
     async def act(_, context):
@@ -131,7 +143,9 @@ async def test_each_get_has_its_own_baseline(server, cached, which):
 
 
 async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
-    """When no informer watches an object, it should still keep a condition that was added after the `get`."""
+    """When a reconcile reads an uncached object with `Context.get` and writes back an edited status instance, a
+    condition that another client added in between should be kept.
+    """
     create_deployment(server)
     edit(server, "d", DEPLOYMENTS, status=INITIAL)
 
@@ -145,7 +159,9 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
 
 
 async def test_status_write_in_flight_can_be_set_back(server):
-    """When a status instance follows an unfinished write, it should set back that write and keep another client's."""
+    """When a reconcile writes back the status that it originally read while its own patch of `status.size` is still in
+    flight, the size should be restored, and another client's change to a different field should be kept.
+    """
 
     async def act(site, context):
         edit(server, status={"weight": 2})
@@ -170,7 +186,9 @@ async def test_scale_can_be_set_back(server):
 
 
 async def test_skipped_write_can_be_set_back(server):
-    """When a write is skipped because another client made the same change, it should still count as an own write."""
+    """When a patch to `size: 2` is skipped because another client already set that value, writing back the spec that
+    the reconcile originally read should still restore the old size, and keep that client's other edit.
+    """
 
     async def act(site, context):
         edit(server, spec={"size": 2, "weight": 2})
@@ -182,7 +200,9 @@ async def test_skipped_write_can_be_set_back(server):
 
 
 async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
-    """When an apply and another client each remove a field, it should restore only the apply's from an instance."""
+    """When the reconcile's apply removes one spec field and another client removes a second, a patch with the spec
+    instance that was read earlier should restore only the first field.
+    """
 
     async def act(_, context):
         await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"limit": 5}})
@@ -196,7 +216,9 @@ async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
 
 
 async def test_list_items_keep_the_latest_undeclared_fields(server):
-    """When another client is known to have changed an undeclared field of an item, it should send the new value."""
+    """When a write's response shows that another client changed a container's `args`, which the model does not declare,
+    a later patch of that container's image should keep the new `args`.
+    """
 
     async def act(site, context):
         edit(server, spec={"containers": [WEB | {"args": ["--new"]}]})
@@ -211,7 +233,9 @@ async def test_list_items_keep_the_latest_undeclared_fields(server):
 @pytest.mark.parametrize("replace", [True, False])
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
 async def test_conditions_that_are_passed_on_are_kept(server, replace, stored):
-    """When a status instance has the conditions as they were read, it should keep those that were set since."""
+    """When a reconcile sets the Ready condition and then writes an edited copy of the status that it read earlier,
+    `patch_status` should keep Ready, even with `replace=True`.
+    """
     status = make("attrs", phase=(str, ""), conditions=(tuple[dict[str, Any], ...], ()))
 
     async def act(site, context):
@@ -227,7 +251,9 @@ async def test_conditions_that_are_passed_on_are_kept(server, replace, stored):
 
 @pytest.mark.parametrize("name", ["a", "b"])
 async def test_retried_reconcile_sends_the_same_patch(server, name):
-    """When a patch of the reconciled object or of a lister's instance gets a 503, it should retry without defaults."""
+    """When a patch with an edited model instance gets a 503, the retried reconcile should again send only the edited
+    field, and none of the model's defaults.
+    """
     create(server, {"size": 1})
     server.create(WEBSITES, website("b"))
     server.faults.add(match("patch"), UNAVAILABLE)
@@ -246,7 +272,9 @@ async def test_retried_reconcile_sends_the_same_patch(server, name):
 
 
 async def test_only_the_fields_of_a_failed_write_are_set_back(server):
-    """When a failed patch may have been stored, it should send that patch's fields again, and no other."""
+    """When a patch of `spec.size` gets a 503 and so may have been stored, writing back the spec that was originally
+    read should restore the size, and keep another client's change to a different field.
+    """
 
     async def act(site, context):
         server.faults.add(match("patch"), UNAVAILABLE)
@@ -263,7 +291,9 @@ async def test_only_the_fields_of_a_failed_write_are_set_back(server):
 
 @pytest.mark.parametrize("key", ["allowedCidrs", "allowedCIDRs", "allowed_cidrs", "allowed-cidrs"])
 async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
-    """When a dict spells a list's key as the object does, it should keep the undeclared fields of the items."""
+    """When a dict patch has a list of model instances under the key that the stored object uses, such as `allowedCIDRs`
+    or `allowed_cidrs`, the items should keep the stored fields that their class does not declare.
+    """
     spec = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
 
     async def act(site, context):
@@ -275,7 +305,9 @@ async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
 
 
 async def test_instance_is_compared_through_its_own_model(server):
-    """When an informer's model shares `Metadata` with the model of a `get`, it should keep undeclared fields."""
+    """When `Context.get` reads a Deployment with a larger model than its informer's, and both models use `Metadata`,
+    patching with that instance should keep the container fields that neither model declares.
+    """
     create_deployment(server, containers=[WEB])
     spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
     large = make("attrs", metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
@@ -299,7 +331,9 @@ def only_metadata(obj: KubeObject) -> KubeObject:
 @pytest.mark.parametrize("name", ["a", "b"])
 @pytest.mark.parametrize("change", ["condition", "removal"])
 async def test_result_of_decode_is_not_the_whole_object(server, name, change):
-    """When `decode` drops the status, it should change the stored status as asked, in a single write."""
+    """When an informer's `decode` function strips the status from cached objects, setting a condition or removing a
+    status field should take one write, and keep the rest of the stored status.
+    """
     for one in "ab":
         server.create(WEBSITES, website(one))
     edit(server, name, status={"error": "old", "conditions": [{"type": "Other"}]})
@@ -322,7 +356,9 @@ async def test_result_of_decode_is_not_the_whole_object(server, name, change):
 
 
 async def test_get_or_create_does_not_return_a_result_of_decode(server):
-    """When `decode` drops the data of an existing object, it should return the object with its data."""
+    """When an informer's `decode` function strips a ConfigMap's data from the cache, `get_or_create` should still
+    return the ConfigMap with its data, and write nothing.
+    """
     create(server, {})
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 

@@ -55,7 +55,9 @@ async def test_body_is_copied_at_the_time_of_the_call(server, call):
 
 
 async def test_patch_with_client_serialized_values_is_sent_once(server):
-    """When a patch has values that only the client turns into JSON, it should be sent, and only once."""
+    """When a patch has values that are not plain JSON, such as a date, an integer key or a V1ObjectReference, they
+    should be converted and stored, and a repeat of the patch should be skipped as a no-op.
+    """
     given = {80: Text("a"), "day": date(2020, 1, 2), "of": V1ObjectReference(api_version="v1"), "file": "\udc80"}
 
     async def act(_, context):
@@ -164,8 +166,8 @@ async def test_all_write_methods_encode_values_alike(server, call, caplog):
 
 @pytest.mark.parametrize(("call", "zone"), [("apply", "Z"), ("patch", "+00:00")])
 async def test_utc_suffix_of_each_write_method_is_stable(server, call, zone):
-    """When a datetime is in UTC, it should keep each method's existing suffix, because a changed string in a pod
-    template restarts the pods.
+    """When a UTC datetime is written, `apply` should end it with "Z" and `patch` with "+00:00". Changing either suffix
+    in a new release would alter pod templates and restart their pods.
     """
     assert await write(server, call, datetime(2030, 1, 2, tzinfo=UTC)) == f"2030-01-02T00:00:00{zone}"
 
@@ -219,8 +221,8 @@ NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
     ],
 )
 async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call, value, stored, warning, caplog):
-    """When earlier releases sent a value that Go cannot parse, it should still be sent, with one warning that names the
-    field and the fix.
+    """When a body has a value that Go programs cannot parse, such as a datetime without a time zone, it should still be
+    sent for backward compatibility, with one warning that names the field and the problem.
     """
     assert await write(server, call, value, times=3) == stored
     (text,) = warnings(caplog)

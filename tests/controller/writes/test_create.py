@@ -77,7 +77,9 @@ async def test_generated_name_is_truncated_to_63_characters(server):
 
 
 async def test_taken_name_raises_already_exists(server):
-    """When the name is taken, it should raise AlreadyExists and leave the object alone, even after an unknown outcome."""
+    """When another client's object has the requested name, `Context.create` should raise AlreadyExists and not adopt
+    that object, even if an earlier create got a 500 and might have been stored.
+    """
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="500"):
@@ -259,7 +261,9 @@ async def test_retry_after_does_not_duplicate_a_stored_object(server):
 
 
 async def test_generated_name_survives_a_rejected_retry(server):
-    """When the retry is rejected, for example by a quota that the first object has used up, the name should be kept."""
+    """When a create with generateName is stored despite a 500 and its first retry gets a 403, as from a full quota, the
+    next retry should still reuse the generated name and create no duplicate.
+    """
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     server.faults.add(CREATE, FORBIDDEN)
     async with stepping(server) as step:
@@ -284,7 +288,9 @@ async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_
 
 
 async def test_lost_response_after_a_collision_creates_no_duplicate(server):
-    """When the request for the second name is stored without a response, the retry should return that object."""
+    """When the first name generated from generateName is taken, and the create with the second name is stored despite a
+    500, the retried `Context.create` should return that object and create no duplicate.
+    """
     server.faults.add(CREATE, faults.status_answer(409, "AlreadyExists", "exists"))
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     async with stepping(server) as step:
@@ -297,7 +303,9 @@ async def test_lost_response_after_a_collision_creates_no_duplicate(server):
     ("status", "reason"), [(409, "AlreadyExists"), (403, "Forbidden"), (404, ""), (422, "Invalid")]
 )
 async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reason):
-    """When a final rejection has a Retry-After, neither the call nor the next reconcile should wait for it."""
+    """When `Context.create` gets a non-retryable error (403, 404, AlreadyExists or 422) with a Retry-After header,
+    neither the call nor the next reconcile should wait for that delay.
+    """
     server.faults.add(CREATE, faults.status_answer(status, reason, "no", retry_after=20), times=None)
     start = asyncio.get_running_loop().time()
     async with stepping(server) as step:
@@ -310,7 +318,9 @@ async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reaso
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])
 async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(server, case):
-    """When the caller can see the stored object, or asks for a different one, a create should make a new object."""
+    """When a create with generateName was stored despite a 500, the next `Context.create` should make a second object
+    if the first is already cached or the body differs, because that call is not a retry.
+    """
     server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
     async with stepping(server, owning()) as step:
         with pytest.raises(ApiError):
@@ -320,7 +330,9 @@ async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(ser
 
 
 async def test_retry_returns_the_name_if_the_read_is_forbidden(server):
-    """When a retried create cannot read the stored object, it should return its name after a 403 and otherwise raise."""
+    """When a retried `Context.create` finds that its first attempt was stored but gets a 403 on reading the object, it
+    should return a result with the object's name. If the read gets a 404 or a 500, it should raise.
+    """
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     gone = faults.status_answer(404, "NotFound", "not found")
     for answer in (BROKEN, gone, FORBIDDEN):

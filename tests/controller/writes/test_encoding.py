@@ -50,7 +50,9 @@ async def test_micro_time_is_sent_with_six_fractional_digits(server, resource, c
     ("value", "mistake"), [(timedelta(minutes=10), "a timedelta"), (NOON.replace(tzinfo=None), "without a time zone")]
 )
 async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog, value, mistake):
-    """When pydantic writes a value in a form that Go cannot read, the warning should name the right mistake."""
+    """When a pydantic model in a patch has a timedelta or a datetime without a time zone, whose JSON Go cannot parse,
+    one warning should say which of the two it is.
+    """
     create(server, {})
     spec = make("pydantic", value=(type(value), REQUIRED))(value=value)
     await once(server, lambda _, context: context.patch({"spec": spec}))
@@ -59,7 +61,9 @@ async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog
 
 
 async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
-    """When a Struct has a timedelta, a patch should accept it only if a model reads that class, and so can read it back."""
+    """When a patch has a msgspec Struct with a timedelta, `Context.patch` should raise TypeError unless the Struct is
+    part of the informer's `model=`, which can parse the resulting "PT2S".
+    """
     create(server, {"wait": "PT1S"})
     spec = make("msgspec", wait=(timedelta, REQUIRED))
 
@@ -85,8 +89,8 @@ async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, ha
 
 
 async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
-    """When a patch empties the finalizers of the Metadata that was read, it should remove them, but send no empty list
-    for a template's Metadata.
+    """When a patch has the object's own `Metadata` instance with its finalizers emptied, the finalizers should be
+    removed. A new `Metadata` in `spec.template` should be written without an empty finalizer list.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -102,7 +106,9 @@ async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
 
 
 async def test_private_non_init_attribute_is_written_only_with_a_json_key(server):
-    """When an attribute is private and not an argument of the constructor, it should be written only if it names its key."""
+    """When an attrs class in a patch has a private attribute with `init=False`, such as `_cache`, that attribute should
+    be written only if it declares a JSON key with `metadata={"json": ...}`.
+    """
     create(server, {})
 
     @attrs.define
@@ -118,7 +124,9 @@ async def test_private_non_init_attribute_is_written_only_with_a_json_key(server
 
 
 async def test_explicit_json_key_is_never_respelled(server):
-    """When an attribute names its key, that key should be written even if the object has a similar one."""
+    """When a dataclass field declares the JSON key `podIP`, a patch should use exactly that key, even if the stored
+    object has `PodIP`.
+    """
     create(server, {"PodIP": "old"})
     spec = dataclasses.make_dataclass("Spec", [("ip", str, dataclasses.field(default="", metadata={"json": "podIP"}))])
     found = await run(server, make("dataclass", spec=(spec, REQUIRED)), lambda _, c: c.patch({"spec": spec("new")}))
@@ -127,7 +135,9 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
 async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, case):
-    """When metadata is a plain dict, an empty spec should remove the stored one only in an instance that was read from the object."""
+    """When a model instance with dict metadata has `spec=None`, `Context.patch` should remove the stored spec only if
+    the instance was read from that object or has its uid.
+    """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
 
@@ -143,7 +153,9 @@ async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, c
 
 
 async def test_singleton_patch_with_a_new_instance_removes_nothing(server):
-    """When a singleton patches an object with a new model instance, it should remove nothing and use camelCase keys."""
+    """When a singleton (a reconcile loop that is tied to no object) patches a Website with a newly constructed model
+    instance, the patch should use camelCase keys and keep the other spec fields and the finalizers.
+    """
     create(server, {"size": 1}, finalizers=["a.test/f"])
     server.create(WEBSITES, website("b", MaxReplicas=9))
     spec = make("attrs", max_replicas=(int, 0))
@@ -168,7 +180,9 @@ async def _nothing():
 
 @pytest.mark.parametrize("target", ["the same kind", "the reconciled object"])
 async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, target):
-    """When a class has read `hostPID` from a Pod, it should use that spelling for an object that lacks the field."""
+    """When a model's `host_pid` attribute was read from a Pod's `hostPID`, a patch should use `hostPID` and not
+    `hostPid`, even for an object that lacks the field.
+    """
     create(server, {})
     server.add_resource(PODS)
     for name, spec in (("with", {"hostPID": True}), ("without", {})):
@@ -184,7 +198,9 @@ async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, targ
 
 
 async def test_key_spelling_is_not_learned_from_another_custom_object(server):
-    """When only another user's Website spells a key oddly, a child of this Website should not get that spelling."""
+    """When only an unrelated Website has the key `MaxReplicas`, applying a ConfigMap should still write the attribute
+    `max_replicas` as `maxReplicas`.
+    """
     create(server, {})
     server.create(WEBSITES, website("b", MaxReplicas="9"))
     spec = make("attrs", max_replicas=(str, ""))
@@ -194,7 +210,9 @@ async def test_key_spelling_is_not_learned_from_another_custom_object(server):
 
 
 async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
-    """When an attribute is a single word, or another object has the expected key, the log should not call it a guess."""
+    """When a patch adds a one-word attribute such as `size`, or `min_replicas` while another object has `minReplicas`,
+    the log should not say that the JSON key was guessed.
+    """
     create(server, {})
     server.create(WEBSITES, website("b", minReplicas=1))
     spec = make("attrs", "Certain", size=(int, 0), min_replicas=(int, 0))
@@ -252,7 +270,9 @@ async def test_unknown_type_falls_back_to_the_client_serializer(server):
 
 
 async def test_unset_default_overwrites_nothing_with_a_metadata_cache(server):
-    """When the cache has only metadata, the stored fields are unknown, so an unset default should not overwrite them."""
+    """When only metadata is cached and a patch has a pydantic instance with a field left unset, that field's default
+    should not overwrite the stored value.
+    """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}})
     data = make("pydantic", a=(str, "default"), b=(str, ""))(b="ours")
@@ -265,7 +285,9 @@ async def test_unset_default_overwrites_nothing_with_a_metadata_cache(server):
 
 
 async def test_apply_of_a_new_instance_sends_its_defaults(server):
-    """When a new instance is applied to an existing child, its defaults should be sent although the child lacks them."""
+    """When `Context.apply` writes a newly constructed model instance to an existing ConfigMap, it should also send the
+    fields that were left at their defaults.
+    """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
     data = make("attrs", a=(str, "default"), b=(str, ""))
@@ -283,7 +305,9 @@ def watching(resource, model):
 
 
 async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
-    """When the stored status spells an unset default differently, no warning should say that the two differ."""
+    """When a status instance leaves a duration at its default of one minute and the stored value is "60s",
+    `patch_status` should keep "60s" and not warn that it differs from the default.
+    """
     status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
     create(server, {})
     server.patch(WEBSITES, "a", {"status": {"wait": "60s"}}, namespace="shop")
@@ -315,7 +339,9 @@ async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
 
 
 async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
-    """When two models read a resource, an instance should be compared through its own, so that no default is added."""
+    """When two informers read one resource with different models, a patch with a spec instance of the second model
+    should write only the changed field, and add none of the defaults.
+    """
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0), paused=(bool, False))
 
@@ -338,7 +364,9 @@ async def test_patch_can_mix_dict_metadata_with_an_instance(server):
 
 
 async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
-    """When the reconciled object is quarantined, it should not be consulted for the spelling of a key."""
+    """When the finalizer of an invalid (quarantined) Website applies an instance with `max_replicas`, the JSON key
+    should fall back to `maxReplicas`, although another Website has `MaxReplicas`.
+    """
     create(server, {"wait": "x"}, finalizers=["a.test/f"])
     server.delete(WEBSITES, "a", namespace="shop")
     server.create(WEBSITES, website("b", MaxReplicas="9"))
@@ -368,7 +396,9 @@ async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
 
 
 async def test_second_patch_adds_no_default_while_the_cache_lags(server):
-    """When the cache lacks our first patch, a second one should be compared with the response, and add no default."""
+    """When a reconcile patches an object with model instances twice and the cache has not seen the first patch, the
+    second should still write only the changed field, and add none of the model's defaults.
+    """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
     data = make("attrs", a=(str, "default"), b=(str, ""))

@@ -71,7 +71,9 @@ async def test_message_is_truncated_to_1000_bytes(server, message, is_cut):
 
 
 async def test_events_are_rate_limited_per_object_uid(server):
-    """When an object has had 25 Events, it should get one more after five minutes, and a recreated object 25 again."""
+    """When an object has used up its burst of 25 Events, `Context.event` should allow only one more after five minutes.
+    A recreated object of the same name should get a new burst of 25.
+    """
     async with stepping(server) as step:
         await step(saying(*["hello"] * 30))
         await step(saying("hello"))
@@ -126,7 +128,9 @@ async def test_quarantine_event_is_renewed_every_half_hour(server):
 
 
 async def test_quarantine_event_without_a_fix_states_only_the_problem(server):
-    """When there is no fix command for a quarantined object, the Event should end after the problem."""
+    """When an object is quarantined as invalid and no kubectl command can be suggested to fix it, its Event should
+    contain only the description of the problem.
+    """
     model = make("attrs", spec=(make("attrs", domian=(str, REQUIRED)), REQUIRED))
     entry = await quarantined(
         server, lambda manager, _: manager.factory.informer(WEBSITES, namespace="shop", model=model)
@@ -144,7 +148,9 @@ async def test_quarantine_event_omits_an_overlong_fix_command(server):
 
 @pytest.mark.parametrize("warning", [False, True])
 async def test_routine_events_do_not_suppress_the_unreadable_warning(server, warning):
-    """When an object has used up its rate limit and then becomes invalid, it should still get the warning."""
+    """When an object has used up its Event rate limit and then becomes invalid, it should still get the `Unreadable`
+    Event.
+    """
 
     async def reconcile(_site, context):
         for _ in range(30):

@@ -170,7 +170,9 @@ async def test_fight_backs_off_to_one_reconcile_a_minute(server, caplog, write, 
 
 @pytest.mark.parametrize(("write", "name", "undo", "_text"), FIGHTS.values(), ids=FIGHTS)
 async def test_fight_backoff_false_leaves_only_the_rate_limit(server, caplog, write, name, undo, _text):
-    """When `fight_backoff` is False, only the rate limit should slow a fight down, and nothing should be logged."""
+    """When a controller has `fight_backoff=False` and another client reverts every write, the controller should keep
+    rewriting at its rate limit of about 20 reconciles a second, and log nothing.
+    """
     undoing(server, undo, name)
 
     async def reconcile(obj, context):
@@ -222,8 +224,8 @@ async def test_fight_between_two_keys_backs_off_and_suggests_shared(server, capl
 
 
 async def test_backoff_delays_no_edit_deletion_or_other_key(server):
-    """When a key is backing off from a fight, it should occupy no worker, and be reconciled at once after an edit or a
-    deletion.
+    """When a Website's reconciles are backing off because another client reverts their writes, the only worker should
+    stay free for other Websites, and a spec edit or deletion of that Website should be handled at once.
     """
     undoing(server, change_back)
     seen = []
@@ -252,7 +254,9 @@ async def test_backoff_delays_no_edit_deletion_or_other_key(server):
 
 
 async def test_spec_edits_and_occasional_drift_are_not_a_fight(server, caplog):
-    """When each edit takes the status through the same phases, or a repair is needed now and then, it should not warn."""
+    """When every spec edit makes the reconcile write the phases Working and Done, or drift is corrected every 70 s, the
+    controller should not warn that another client is reverting its writes.
+    """
 
     async def reconcile(obj, context):
         await publish(obj, context)
@@ -332,7 +336,9 @@ def applying(body=None, **options):
 
 
 async def test_reverts_of_the_reconciled_spec_do_not_end_the_backoff(server, caplog):
-    """When the fight is over the reconciled object's own spec, the opponent's edits should not end the backoff."""
+    """When another client keeps reverting the reconcile's patch of its own object's spec, the controller should warn
+    once and keep backing off, although a spec edit normally ends the backoff.
+    """
     after_writes(server, lambda: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"), name="a")
 
     async def reconcile(_, context):

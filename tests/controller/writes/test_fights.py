@@ -17,8 +17,8 @@ def state(version, metadata=None, **content):
 
 
 def test_spec_revision_follows_the_generation_or_the_content():
-    """When an object has a generation, it should be the spec revision. Otherwise the revision should change with the
-    data but not with labels.
+    """When an object has `metadata.generation`, `spec_revision` should return it. For an object without one, such as a
+    ConfigMap, the result should change with the data but not with the labels.
     """
     assert spec_revision(state(1, {"generation": 7}, spec={})) == 7
     before = spec_revision(state(1, data={"a": "b"}))
@@ -27,7 +27,9 @@ def test_spec_revision_follows_the_generation_or_the_content():
 
 
 def test_metadata_cache_reports_content_changes_by_top_level_field():
-    """When only the old metadata is known, a label should be named exactly, and other content by its top-level field."""
+    """When only an object's metadata is known from before a write, `changed_fields` should report a changed label by
+    its full path, and other content only by its top-level field, such as `data`.
+    """
     before = state(1, {"labels": {"a": "old"}}, kind="PartialObjectMetadata")
     body = {"metadata": {"labels": {"a": "new"}}, "data": {"a": "b"}}
     assert [*changed_fields(body, before, state(2, **body))] == [("metadata", "labels", "a"), ("data",)]
@@ -39,7 +41,9 @@ def test_metadata_cache_reports_content_changes_by_top_level_field():
     ids=["the last key is removed", "a list gets shorter"],
 )
 def test_removed_map_or_resized_list_is_reported_as_a_whole(body, before, after):
-    """When a write removes a map or changes the length of a list, that field should be named as a whole."""
+    """When a write removes a map's last key or shortens a list, `changed_fields` should report the path of the map or
+    list, and not of an item in it.
+    """
     assert [*changed_fields({"data": body}, state(1, data=before), state(2, data=after))] == [("data",)]
 
 

@@ -14,7 +14,9 @@ from tests.controller.writes.stepping import after_writes, stepping, warnings
 
 @pytest.mark.parametrize(("pause", "is_repeat"), [(FIGHT_SECONDS - 1, True), (FIGHT_SECONDS + 1, False)])
 async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
-    """When the same write is needed again, it should count as a repeat only within a minute."""
+    """When a later reconcile sends an identical write, `History.add` should report it as a repeat (a sign that another
+    client reverted it) only if less than a minute has passed.
+    """
     history = History("site")
     write_id = (CONFIG_MAPS, "shop/c", "manager")
     history.add(write_id, WriteRecord(1, "uid"))
@@ -24,7 +26,9 @@ async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
 
 
 async def test_short_fights_do_not_add_up(server, caplog):
-    """When a write is undone twice in a row every few minutes, each fight should start from zero and log nothing."""
+    """When another client deletes an applied ConfigMap twice in a row every two minutes, the controller should not add
+    these episodes up to a warning about reverted writes.
+    """
     server.create(WEBSITES, website())
     async with stepping(server, owning()) as step:
         for _ in range(6):
@@ -36,7 +40,9 @@ async def test_short_fights_do_not_add_up(server, caplog):
 
 
 async def test_spec_edit_ends_the_backoff_of_a_fight_over_a_label(server):
-    """When the fight is over a label of the reconciled object, an edit of its spec should be reconciled at once."""
+    """When an object's reconciles are backing off because another client keeps reverting one of its labels, an edit of
+    its spec should be reconciled at once.
+    """
     server.create(WEBSITES, website(size=1))
     theirs = {"metadata": {"labels": {"a": "theirs"}}}
     after_writes(server, lambda: server.patch(WEBSITES, "a", theirs, namespace="shop"), name="a")

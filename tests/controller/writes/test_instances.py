@@ -59,7 +59,9 @@ def whole(library: str, **more: Any) -> tuple[type, type]:
 @each_library
 @pytest.mark.parametrize("typed", [True, False])
 async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed):
-    """When a new instance sets one label, its defaults should remove nothing."""
+    """When `Context.patch` gets a newly constructed model instance that sets only a label, the instance's empty
+    defaults should not remove the stored spec, finalizers or annotations.
+    """
     create(server, {"size": 1}, **KEPT)
     model, meta = whole(library)
 
@@ -75,7 +77,9 @@ async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed)
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 @pytest.mark.parametrize("in_place", [True, False])
 async def test_emptied_fields_of_a_read_instance_are_removed(server, library, in_place):
-    """When the finalizers and spec of an instance read from the server are emptied, it should remove them."""
+    """When a reconcile sets `finalizers=()` and `spec=None` on the model instance that it received, or on a copy,
+    `Context.patch` should remove both from the stored object.
+    """
     create(server, {"size": 1}, **KEPT)
 
     async def act(site, context):
@@ -240,7 +244,9 @@ async def test_list_items_of_another_object_keep_undeclared_fields(server):
 
 
 async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
-    """When a class sorts a list, no item should get the fields of another."""
+    """When a model's converter sorts the containers, a patch should keep each container's stored fields that the model
+    does not declare, such as `args`, with that same container.
+    """
     create(server, {"containers": [WEB, PROXY]})
     container = make("attrs", image=(str, REQUIRED))
     spec = attrs.make_class("Spec", {"containers": attrs.field(converter=lambda all_: sorted(all_, key=repr))})
@@ -270,7 +276,9 @@ async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplo
 
 @each_library
 async def test_items_of_a_non_model_class_replace_the_list_with_a_warning(server, library, caplog):
-    """When no model reads the class of an item, the list should be replaced, and a warning should name what is lost."""
+    """When a patched list has items of a class that is not part of any informer's `model=`, the stored list should be
+    replaced, with a warning that names the lost fields, such as `args`.
+    """
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
     await once(server, lambda _, context: context.patch({"spec": {"containers": [item]}}))
@@ -300,7 +308,9 @@ async def test_owner_references_copied_from_metadata_are_complete(server):
 
 
 async def test_timestamp_keeps_the_stored_microsecond_format(server):
-    """When a time had the six digits of a MicroTime, a new one on a whole second should have them too."""
+    """When a stored timestamp has six fractional digits, as a MicroTime does, patching it with a datetime on a whole
+    second should write ".000000".
+    """
     create(server, {"at": "2030-01-02T03:04:05.000001Z"})
     spec = make("attrs", at=(datetime, REQUIRED))
     patch = {"spec": spec(at=datetime(2031, 1, 1, tzinfo=UTC))}
@@ -320,8 +330,8 @@ async def test_timestamp_keeps_the_stored_microsecond_format(server):
     ],
 )
 async def test_key_spelling_of_another_object_is_not_copied(server, had, stored, is_guess, caplog):
-    """When another object spells a key differently, it should keep the patched object's spelling, or else use camelCase
-    and warn.
+    """When a patch sets the attribute `max_replicas` and another object has the key `MaxReplicas`, the patch should use
+    the target's own key (camelCase or snake_case). If the target has none, it should use `maxReplicas` and warn.
     """
     server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
     create(server, had)
@@ -334,7 +344,9 @@ async def test_key_spelling_of_another_object_is_not_copied(server, had, stored,
 
 
 async def test_key_that_no_object_has_is_logged_as_a_guess(server, caplog):
-    """When no object shows the key of an attribute, the log should say that it is guessed."""
+    """When a patch sets the attribute `pg_hba` and no object has such a field yet, the log should say that the JSON key
+    `pgHba` is a guess.
+    """
     create(server, {})
     spec = make("dataclass", "Postgres", pg_hba=(str, ""))
     with caplog.at_level(logging.INFO, "informer.models"):

@@ -26,7 +26,9 @@ def site(server):
     ids=["selected", "not selected", "another namespace"],
 )
 async def test_immediate_repeat_is_skipped_only_for_a_watched_object(server, options, expected):
-    """When a write is repeated at once, it should be skipped only if an informer would report a change in between."""
+    """When a reconcile sends the same patch twice before the cache has seen the first, the second should be skipped
+    only if the object is within an informer's selector and namespaces.
+    """
     server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b"changed" in line), times=None)
 
     async def twice(context):
@@ -62,7 +64,9 @@ async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):
 
 
 async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
-    """When a long series of reconciles never changes the same field twice in a row, it should not be called a hot loop."""
+    """When each reconcile triggers the next by changing the spec and a label in turn, the controller should not warn of
+    a hot loop. It should warn once every reconcile changes the same field.
+    """
     steps = count()
 
     async def reconcile(_, context):
@@ -82,8 +86,8 @@ async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
 
 @pytest.mark.parametrize("meanwhile", ["changed after the read", "deleted before the read"])
 async def test_repeated_patch_is_sent_if_its_noop_check_is_outdated(server, meanwhile):
-    """When the read that checks for a no-op is older than the metadata cache or finds no object, it should send the
-    patch.
+    """When only metadata is cached, a repeated patch first reads the object to detect a no-op. If the object was
+    deleted, or changes before that read's response arrives, the patch should be sent.
     """
 
     async def interfere(exchange, proceed):

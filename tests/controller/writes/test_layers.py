@@ -30,7 +30,9 @@ def test_every_module_is_assigned_to_a_layer():
 
 
 def test_imports_point_one_way():
-    """When one part of `controller/writes` imports another, that other part should be in an earlier row."""
+    """When one module or subpackage of `controller/writes` imports another, the imported one should be in an earlier
+    layer of the LAYERS table.
+    """
     imports = {
         (part(module), part(other))
         for module, others in imported_modules("informer").items()

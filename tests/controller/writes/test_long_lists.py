@@ -42,12 +42,16 @@ def calls(work, kind: str, length: int) -> int:
 @pytest.mark.parametrize("kind", ["map", "set"])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
 def test_cost_grows_linearly_with_the_list_length(work, kind):
-    """When a list has ten times the items, it should take at most eleven times the calls."""
+    """When a list in an applied object has 600 items instead of 60, processing its managedFields should take at most
+    eleven times as many Python function calls.
+    """
     assert calls(work, kind, 600) <= 11 * calls(work, kind, 60)
 
 
 def test_list_index_finds_items_in_list_order():
-    """When items omit a merge key, repeat one, or are maps in a set, they should be found in the order of the list."""
+    """When `ListIndex` looks up list items by their managedFields keys, such as `k:{"port":1,"protocol":"TCP"}`, it
+    should return the matches in list order, including items that omit a key field and maps that are matched by value.
+    """
     items = [{"port": 2, "protocol": "UDP"}, "text", {"port": 1}, {"port": 1, "protocol": "TCP"}, {"a": [1]}]
     index, tcp, udp = ListIndex(items), 'k:{"port":1,"protocol":"TCP"}', 'k:{"port":2,"protocol":"UDP"}'
     assert ListIndex(items[:4]).items_in([tcp, ".", udp]) == [(udp, items[0]), (tcp, items[2]), (tcp, items[3])]

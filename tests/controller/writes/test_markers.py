@@ -70,7 +70,9 @@ VERBS = {
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
 async def test_marker_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
-    """When a trigger label or annotation is set again just over 3 s after each write, it should reconcile at once."""
+    """When a user requests work by setting a label or annotation every 3.1 s and each reconcile clears it, the
+    controller should handle every request at once, without backing off or warning of reverted writes.
+    """
 
     async def reconcile(site, context):
         if is_requested(site, field):
@@ -83,7 +85,9 @@ async def test_marker_set_again_after_three_seconds_causes_no_backoff(server, ca
 
 @pytest.mark.parametrize("verb", VERBS)
 async def test_marker_set_again_within_three_seconds_is_a_fight(server, caplog, verb):
-    """When a trigger annotation is set again just under 3 s after each write, it should back off and warn."""
+    """When another client restores an annotation 2.9 s after each reconcile clears it, which is within the 3 s that
+    count as a revert, the controller should back off and warn once.
+    """
     after_writes(server, lambda: asyncio.get_running_loop().call_later(2.9, edit, server), name="a")
     edit(server)
 
@@ -99,7 +103,9 @@ async def test_marker_set_again_within_three_seconds_is_a_fight(server, caplog, 
 
 
 async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
-    """When a removed annotation is restored at once, it should report a fight although reconciles take 5 s."""
+    """When another client immediately restores an annotation that each reconcile removes, the controller should warn
+    that it keeps repeating a write, even if each reconcile takes 5 s.
+    """
     after_writes(server, lambda: edit(server), name="a")
     edit(server)
 
@@ -114,7 +120,9 @@ async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
 
 
 async def test_new_markers_do_not_prolong_the_fight_backoff(server):
-    """When a trigger annotation is set during the backoff of a finished fight, it should not prolong the backoff."""
+    """When a controller is backing off because an annotation that it removed was restored once, a user who sets that
+    annotation every 7 s should not prolong the backoff.
+    """
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
     async with operating(server, clear, backoff=Backoff(initial=30, jitter=0)):
@@ -164,7 +172,9 @@ async def test_stop_after_a_write_releases_the_informer(server):
 
 
 async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog):
-    """When each trigger annotation causes the same sequence of status writes, it should neither back off nor warn."""
+    """When a user sets a `refresh` annotation every 10 s and each reconcile writes the phases Refreshing and Done, the
+    controller should neither back off nor warn of repeated writes.
+    """
 
     async def reconcile(site, context):
         if is_requested(site):
@@ -179,8 +189,8 @@ async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog
 
 
 async def test_first_marker_after_a_restart_causes_no_backoff(server):
-    """When the apply that resets a trigger annotation was a no-op at startup, it should not back off once the
-    annotation is set.
+    """When every reconcile resets a `refresh` annotation with an apply, and that apply was a no-op after a restart, a
+    user who then sets the annotation should cause no backoff.
     """
 
     async def reconcile(_, context):
@@ -203,8 +213,8 @@ OTHER_FIGHTS = {
 @pytest.mark.parametrize("requests", [False, True], ids=["alone", "between requests"])
 @pytest.mark.parametrize(("resource", "name", "template"), OTHER_FIGHTS.values(), ids=OTHER_FIGHTS)
 async def test_slow_revert_of_any_other_field_is_a_fight(server, caplog, resource, name, template, requests):
-    """When a field other than the reconciled object's labels and annotations is reverted every 20 s, it should report a
-    fight.
+    """When another client reverts a patched field every 20 s, the controller should warn that it keeps repeating a
+    write. Only the reconciled object's own labels and annotations, which users set to request work, are exempt.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     ours, theirs = (json.loads(json.dumps(template).replace("?", value)) for value in ("ours", "theirs"))

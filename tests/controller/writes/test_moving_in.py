@@ -125,7 +125,9 @@ async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
 
 @pytest.mark.parametrize("step", [is_take, lambda request: b'"data"' in request.body], ids=["take", "apply"])
 async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
-    """When a user edits a field during a field migration, it should keep that field and log the adoption once."""
+    """When a user adds a field while `apply(take_fields_of=...)` is taking over another manager's fields, the user's
+    field should be kept, and the takeover should be logged once.
+    """
     await made_by_old(server)
 
     async def interfere(_exchange, proceed):
@@ -141,7 +143,9 @@ async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
 
 @whatever_is_kept
 async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup):
-    """When a named manager adds a field later and the first apply after taking it fails, it should still be removed."""
+    """When a manager listed in `take_fields_of` later adds a field, and the apply that would remove the field gets a
+    500, the retry should still remove it.
+    """
     async with operating(server, taking("test", adopt=False), setup):
         await asyncio.sleep(1)
         server.faults.add(match(name="c", when=lambda one: b'"data"' in one.body), faults.status_answer(500, "", "no"))
@@ -338,7 +342,9 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup, options):
-    """When a person has changed the only field of an unowned object, it should be corrected after each restart."""
+    """When a user overwrites the only field of a ConfigMap that the operator created without an owner reference,
+    `apply(adopt=False)` should still recognize the ConfigMap after a restart, and restore the field.
+    """
     for _ in range(3):
         await once(server, taking(adopt=False, **options), setup)
         assert stored(server)["data"] == {"a": "b"}

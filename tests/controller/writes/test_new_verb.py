@@ -36,7 +36,9 @@ def site(server):
 
 
 async def test_new_verb_rejects_a_deleted_owner(server, site):
-    """When the body names only an owner that is gone, it should not be sent."""
+    """When a new type of write implements only its HTTP request, the common write pipeline (`execute`) should still
+    reject a body whose only owner has been deleted.
+    """
     patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}}
     with pytest.raises(ApiError, match="its owner Website gone"):
         await once(server, lambda _, context: execute(Trial(context, patch)))
@@ -44,7 +46,9 @@ async def test_new_verb_rejects_a_deleted_owner(server, site):
 
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
 async def test_new_verb_warns_of_fights_and_hot_loops(server, caplog, problem):
-    """When the write keeps being undone, or keeps triggering the next reconcile, one warning should name the field."""
+    """When a new type of write implements only its HTTP request, the common write pipeline (`execute`) should still log
+    one warning that names the field if the write keeps being reverted or keeps triggering the next reconcile.
+    """
     numbers = count()
     if problem == "fight":
         after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": "x"}}, namespace="shop"))

@@ -48,7 +48,9 @@ def holding_events(server) -> asyncio.Event:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "14"))))
 async def test_generated_writes_end_as_if_none_was_skipped(server, seed):
-    """When writes of every kind meet other writers, lagging caches and restarts, it should end as if each had been sent."""
+    """When random writes run alongside other clients, lagging caches and restarts, skipping no-op writes should leave
+    the objects in the same state as sending every write.
+    """
     async with server.api_client() as api:
         judge = Judge(api, WEBSITES, ["shop", "twin"], seed, holding_events(server))
         await judge.play(60)
@@ -251,7 +253,9 @@ async def test_string_data_patch_corrects_drift_every_time(server):
 
 @pytest.mark.parametrize(("theirs", "same"), [({}, False), ({"f:podSelector": {"f:matchLabels": {}}}, True)])
 def test_filled_map_is_a_change_unless_others_own_its_keys(theirs, same):
-    """When a map that was applied empty gains keys, it should count as changed unless another manager owns them."""
+    """When the operator applied `podSelector: {}` and that map later gains labels, `is_unchanged` should report a
+    change, unless another field manager owns those labels.
+    """
 
     def policy_with(selector, others):
         entries = [

@@ -20,8 +20,8 @@ def obj(*entries, **content):
 
 
 def test_fingerprint_ignores_status_but_not_an_applied_value():
-    """When an object is compared with its fingerprint, it should ignore a status write and detect a changed applied
-    value.
+    """When `is_unchanged` compares an object with an earlier fingerprint of the operator's applied fields, it should
+    ignore a status write and detect a changed applied value.
     """
     ours = entry("ours", {"f:size": {}})
     before = fingerprint(obj(ours, size=1), "ours")
@@ -33,32 +33,40 @@ def test_fingerprint_ignores_status_but_not_an_applied_value():
 
 @pytest.mark.parametrize(("theirs", "expected"), [({"f:other": {}}, True), ({"f:map": {"f:key": {}}}, False)])
 def test_map_shared_with_another_manager_proves_no_noop(theirs, expected):
-    """When another manager owns a key in a map that we own as a leaf, equal values should not count as proof."""
+    """When the operator's managedFields entry lists a map without its keys and another manager owns a key in it,
+    `matches_body` should not call the apply a no-op, although the values are equal.
+    """
     stored = obj(entry("ours", {"f:map": {}}), entry("theirs", theirs), map={"key": 1}, other=1)
     assert matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "map": {"key": 1}}) is expected
 
 
 def test_only_the_manager_of_the_given_list_item_is_named():
-    """When managers own different items of a list, only the manager of the item in question should be named."""
+    """When two field managers each own one item of a list, `managers_of` for the second item should return only that
+    item's manager.
+    """
     first, second = (entry(name, {"f:items": {f'k:{{"name":"{name}"}}': {}}}) for name in "ab")
     assert managers_of(obj(first, second, items=[{"name": "a"}, {"name": "b"}]), ("items", 1)) == ["b"]
 
 
 def test_removed_zero_changes_the_fingerprint():
-    """When a field that we applied as 0 is now absent, the fingerprint should differ."""
+    """When the operator applied `replicas: 0` and the field is now absent, `is_unchanged` should report a change."""
     ours = entry("ours", {"f:replicas": {}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, replicas=0), "ours"))
 
 
 def test_missing_owned_map_counts_as_changed():
-    """When `managedFields` name keys of a map that the object lacks, it should count as changed, and not raise."""
+    """When managedFields say that the operator owns `data.a` but the object no longer has `data`, `is_unchanged` should
+    report a change instead of raising.
+    """
     ours = entry("ours", {"f:data": {"f:a": {}}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, data={"a": "b"}), "ours"))
     assert not StepLookup().has_field({}, ("f:data", "f:a"))
 
 
 def test_empty_key_of_another_manager_is_ignored():
-    """When another manager changes the key "" of a map that we created, our fields should count as unchanged."""
+    """When another field manager changes the value of the empty-string key in a map that the operator created,
+    `is_unchanged` should still report the operator's fields as unchanged.
+    """
     entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
     before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")
     assert is_unchanged(obj(*entries, map={"a": 1, "": 2}), "ours", before)

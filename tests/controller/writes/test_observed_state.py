@@ -24,7 +24,9 @@ def site(server):
 
 
 async def test_response_passed_to_wrote_does_not_prove_a_noop(server):
-    """When a response passed to `wrote` lacks a field, it should still send a patch that removes that field."""
+    """When a reconcile reports a write with `Context.wrote` and passes a response that lacks a stored field, a later
+    patch that removes the field should be sent, and not skipped as a no-op.
+    """
 
     async def act(context):
         response = server.patch(WEBSITES, "a", {"spec": {"size": 1}}, namespace="shop")
@@ -75,7 +77,9 @@ def after_a_failure(patch):
 @pytest.mark.usefixtures("child")
 @pytest.mark.parametrize(("status", "expected"), [(400, "patch 400"), (500, "patch 500, patch")])
 async def test_cache_proves_a_noop_after_a_400_but_not_a_500(server, status, expected):
-    """When a write fails, the cache should still prove a no-op only if the server has certainly stored nothing."""
+    """When a patch gets a 400, a later patch that matches the cache should still be skipped. After a 500 it should be
+    sent, because the failed patch may have been stored.
+    """
     server.faults.add(match("patch", CONFIG_MAPS), faults.status_answer(status, "Failed", "no"))
     async with stepping(server, owning()) as step:
         assert await step.sends(after_a_failure(UNCHANGED)) == expected
@@ -83,7 +87,9 @@ async def test_cache_proves_a_noop_after_a_400_but_not_a_500(server, status, exp
 
 @pytest.mark.usefixtures("child")
 async def test_read_after_an_unknown_outcome_can_prove_a_noop(server):
-    """When the object is read after a write with an unknown outcome, that state should prove a no-op again."""
+    """When a patch gets a 500 and so may have been stored, a later patch should still be skipped if a fresh read shows
+    that it would change nothing.
+    """
     server.faults.add(match("patch", CONFIG_MAPS), BROKEN)
     async with stepping(server, owning()) as step:
         assert await step.sends(after_a_failure({"metadata": {"finalizers": None}})) == "patch 500, peek"
@@ -91,7 +97,9 @@ async def test_read_after_an_unknown_outcome_can_prove_a_noop(server):
 
 @pytest.mark.usefixtures("child")
 async def test_writes_are_forgotten_once_the_cache_sees_them(server):
-    """When the cache has seen a patch or a deletion, the process should keep no record of it as unseen."""
+    """When a patch or a deletion has reached the cache, it should be dropped from `writer.unseen`, the record of writes
+    that the cache has yet to see.
+    """
 
     # With a finalizer, the response to the deletion is the object, which has a resourceVersion.
     server.patch(CONFIG_MAPS, "c", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")

@@ -130,8 +130,9 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
 async def test_finalizer_finishes_if_a_deferred_owner_cannot_be_set(server, parent, caplog, meanwhile):
-    """When an object that a finalizer created is deleted, adopted or cannot be patched before it gets its owner, it
-    should still remove the finalizer.
+    """When a finalizer creates an object during a foreground deletion, the owner reference is added only after the
+    cleanup. If by then that object is deleted, has another owner or cannot be patched, the finalizer should still be
+    removed.
     """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []

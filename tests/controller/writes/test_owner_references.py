@@ -267,8 +267,8 @@ async def test_constantly_changing_object_is_still_applied(server):
 
 
 async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collector, parent):
-    """When RBAC forbids reading an owner, it should infer the owner's namespace and deletion from its dependents'
-    references.
+    """When RBAC forbids reading an owner, `Context.apply` should still reject a reference to it from another namespace,
+    and a reference that an orphaning deletion has removed. Both can be inferred from the owner's dependents.
     """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
@@ -320,8 +320,9 @@ async def test_owner_is_kept_if_discovery_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("by", ["the finalizer", "a user"])
 async def test_released_object_never_gets_its_deferred_owner(server, collector, by):
-    """When an object that a finalizer created is orphaned or applied with owned=False before it gets its owner, it
-    should stay unowned.
+    """When a finalizer creates an object during a foreground deletion, the owner reference is added only after the
+    cleanup. If a user switches to orphan deletion, or the finalizer reapplies with `owned=False`, it should never be
+    added.
     """
 
     async def finalize(_, context):

@@ -41,7 +41,9 @@ def site(server):
 @every_cache
 @pytest.mark.parametrize("how", ["owned", "unowned", "reference in the body"])
 async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup, how):
-    """When an object is not the operator's, it should stay as it is under adopt=False, whatever the caches know."""
+    """When another client created the object, `apply(adopt=False)` should raise ValueError and leave the object
+    unchanged, whether it is cached fully, partly or not at all.
+    """
     theirs = server.create(CONFIG_MAPS, THEIRS)
     body = config_map(ownerReferences=[reference(site)]) if how == "reference in the body" else config_map()
     with pytest.raises(ValueError, match="shop/c exists and this operator has not made it"):
@@ -173,8 +175,8 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
 
 
 async def test_shared_fields_stay_until_their_contributor_releases_them(server):
-    """When objects with long names apply to one ConfigMap with shared=True, it should keep each object's fields until
-    its finalizer releases them.
+    """When several Websites, some with very long names, each apply a key to one ConfigMap with `shared=True`, each key
+    should stay until that Website's finalizer gives it up by applying only the ConfigMap's name.
     """
     names = ["x" * 200 + last for last in "yz"]
     for name in names:
@@ -252,7 +254,9 @@ async def test_only_adopt_false_rejects_adding_a_non_controller_owner(server, si
 
 
 async def test_shared_fields_do_not_make_a_foreign_object_ours(server):
-    """When a user created the object, it should be rejected under adopt=False, both before and after a shared apply."""
+    """When a user created a ConfigMap, `apply(adopt=False)` should reject it as someone else's, even after the operator
+    has applied fields to it with `shared=True`.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
         with pytest.raises(ValueError, match="has not made it"):
@@ -293,7 +297,9 @@ async def apply_after_restart(server, setup, body, **options):
 @every_cache
 @pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
 async def test_a_shared_object_stays_ours_after_the_last_release(server, setup, metadata):
-    """When all shared fields of an object that we created are released, it should still be accepted by adopt=False."""
+    """When the operator creates an object with `apply(shared=True)` and later gives up all its applied fields,
+    `apply(adopt=False)` should still recognize the object as the operator's.
+    """
     body = config_map(**metadata)
     for _ in range(2):
         await apply_after_restart(server, setup, body, shared=True, adopt=False)
@@ -305,7 +311,9 @@ async def test_a_shared_object_stays_ours_after_the_last_release(server, setup, 
 
 
 async def test_a_release_does_not_claim_the_marker_of_another_operator(server):
-    """When we release our fields in an object that someone else has marked, it should not become ours."""
+    """When an object's applied-by annotation names another operator, applying fields with `shared=True` and giving them
+    up again should not make `apply(adopt=False)` accept the object as ours.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop", annotations={"kube-informer/applied-by": "other"}))
     for body in (LABELLED, NAME_ONLY):
         await apply_after_restart(server, owning(), body, shared=True)
@@ -314,7 +322,9 @@ async def test_a_release_does_not_claim_the_marker_of_another_operator(server):
 
 
 async def test_a_release_keeps_the_fields_of_get_or_create(server):
-    """When the marker is released in an object from get_or_create, it should keep the data that it was created with."""
+    """When `apply(shared=True)` gives up its fields in a ConfigMap by applying only the name, the data written by
+    `get_or_create` and by an ordinary apply should stay.
+    """
     async with stepping(server) as step:
         await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
         await step(applying(NAME_ONLY | {"data": {"main": "1"}}, owned=False, adopt=False))
@@ -324,7 +334,9 @@ async def test_a_release_keeps_the_fields_of_get_or_create(server):
 
 @every_cache
 async def test_an_object_created_with_only_a_name_is_ours(server, setup):
-    """When we have created an object from only a name, it should survive a restart unchanged and then accept a label."""
+    """When `apply(owned=False, adopt=False)` has created an object from only a name, a restarted operator should
+    recognize it as its own: the same apply should change nothing, and adding a label should succeed.
+    """
     created, again, labelled = [
         await apply_after_restart(server, setup, body, owned=False, adopt=False)
         for body in (NAME_ONLY, NAME_ONLY, LABELLED)
@@ -335,7 +347,9 @@ async def test_an_object_created_with_only_a_name_is_ours(server, setup):
 
 @every_cache
 async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup):
-    """When a name-only apply finds an unmarked object, it should accept it and not make it ours."""
+    """When `apply(adopt=False)` applies only a name to another client's object, it should succeed without annotating
+    the object as the operator's, so that a later apply with a label is still rejected.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     found = await apply_after_restart(server, setup, NAME_ONLY, owned=False, adopt=False)
     assert not found.metadata.annotations

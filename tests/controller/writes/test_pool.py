@@ -78,7 +78,9 @@ async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, v
 
 
 async def test_gradual_scale_up_causes_no_backoff(server, caplog):
-    """When the spec asks for one more worker every second, a worker that is lost next should be replaced at once."""
+    """When `spec.workers` grows by one every second, the repeated pod creates should cause no backoff, so a pod that is
+    deleted afterwards should be replaced at once.
+    """
     async with pool_of(server, 1):
         for workers in range(2, 12):
             await asyncio.sleep(1)
@@ -131,7 +133,9 @@ async def test_backoff_ends_after_a_crash_loop(server):
 
 @pytest.mark.parametrize("cache", ["cached", "not selected", "none", "lagging", "others are deleted"])
 async def test_unconditional_create_backs_off_with_any_cache(server, caplog, cache):
-    """When a periodic reconcile always creates, it should be slowed down whatever the cache shows."""
+    """When a periodic reconcile creates another ConfigMap with generateName every time, the controller should back off
+    and warn once, whether the ConfigMap cache is current, lagging or missing.
+    """
     server.create(WEBSITES, website())
     setup = {"not selected": owning(label_selector="a=b"), "none": lambda *_: None}.get(cache, owning())
     if cache == "lagging":
@@ -194,7 +198,9 @@ async def test_pool_fills_with_one_create_per_reconcile(server):
 
 
 async def test_backoff_ends_after_growth_without_a_spec_change(server):
-    """When a pool has grown for a reason outside the spec, its backoff should end although pods keep being deleted."""
+    """When a reconcile grows a pool to 20 pods without any spec change, the backoff for repeated creates should end
+    afterwards, so that the pool stays full although each pod is deleted after 100 s.
+    """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
     crash_new_pods(server, "is deleted", [100] * 1000)

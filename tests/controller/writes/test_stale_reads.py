@@ -48,7 +48,10 @@ def edit_status(server, **status) -> None:
 
 
 async def test_status_copy_is_compared_with_the_last_get(server):
-    """When a copy of a fresh status restores the argument's value, it should write that and keep a later edit."""
+    """When a reconcile rereads its object with `Context.get` and sets `status.size` back to the value that the
+    reconcile started with, `patch_status` should write that value, and keep another client's later edit of a different
+    field.
+    """
 
     async def act(_, context):
         edit_status(server, size=5, weight=5)
@@ -61,7 +64,9 @@ async def test_status_copy_is_compared_with_the_last_get(server):
 
 @pytest.mark.parametrize(("model", "edit"), [(Site, {"limit": 7, "weight": 7}), (OptionalSite, {"limit": 7})])
 async def test_first_status_keeps_another_clients_fields(server, model, edit):
-    """When another client sets a status just before the first status instance, it should keep those fields."""
+    """When a reconcile reads an object without a status and another client then sets one, `patch_status` with a model
+    instance should not overwrite that client's fields with the model's defaults.
+    """
 
     async def act(site, context):
         edit_status(server, size=7, **edit)
@@ -72,7 +77,9 @@ async def test_first_status_keeps_another_clients_fields(server, model, edit):
 
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
 async def test_new_part_of_a_status_keeps_another_clients_fields(server, stored):
-    """When a nested default instance is changed, it should keep the fields that another client has set in it."""
+    """When a reconcile sets one field of `status.counts`, which was absent and so came from the model's default,
+    `patch_status` should keep the fields that another client has meanwhile set in `status.counts`.
+    """
 
     async def act(site, context):
         edit_status(server, counts={"limit": 7, "weight": 7})
@@ -114,7 +121,9 @@ async def test_own_writes_do_not_outdate_the_version_of_a_status_patch(server):
 @pytest.mark.parametrize("form", ["dict", "instance"])
 @pytest.mark.parametrize("conditions", [(), (READY,)])
 async def test_copied_metadata_is_no_precondition_of_a_status_patch(server, form, conditions):
-    """When a status patch brings along the metadata of an outdated read, it should still be written."""
+    """When a status patch includes the object's whole metadata as it was read, the stale resourceVersion in it should
+    not act as a precondition, and another client's status edit should be kept.
+    """
 
     async def act(site, context):
         edit_status(server, weight=7)

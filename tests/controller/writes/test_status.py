@@ -164,7 +164,9 @@ both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object
 @with_and_without_a_model
 @both_methods
 async def test_replace_writes_unset_defaults(server, caplog, library, typed, through):
-    """When replace=True is given, each declared field should equal the instance, except for unset conditions."""
+    """When a status instance is written with `replace=True`, fields that the caller left unset should be reset to their
+    defaults or removed. Stored conditions and fields that the class does not declare should stay.
+    """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
     await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through, replace=True)
@@ -177,8 +179,8 @@ async def test_replace_writes_unset_defaults(server, caplog, library, typed, thr
 @with_and_without_a_model
 @both_methods
 async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, through):
-    """When a stored value differs from an unset default, it should be kept, with one warning per field that suggests
-    replace=True.
+    """When a status instance leaves fields unset whose stored values differ from the class's defaults, the patch should
+    keep the stored values, and log one warning per field that suggests `replace=True`.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -192,7 +194,9 @@ async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, t
 
 @libraries
 async def test_stored_default_logs_no_warning(server, caplog, library):
-    """When the stored value is the default or is absent, there should be no warning."""
+    """When a status instance leaves fields unset whose stored values are absent or equal the class's defaults, the
+    patch should not warn that they keep their stored values.
+    """
     server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
     cls = status_class(library)
     await write_status(server, cls, cls(phase="Failed"), typed=True)
@@ -201,8 +205,8 @@ async def test_stored_default_logs_no_warning(server, caplog, library):
 
 @pytest.mark.parametrize("replace", [True, False])
 async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
-    """When a nested instance has an unset default, it should be written with replace=True, and otherwise be named in a
-    warning.
+    """When a nested pydantic instance leaves `status.dns.ready` unset, `replace=True` should write its default. Without
+    `replace`, the stored value should stay, and a warning should name the field.
     """
     server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
     dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
@@ -214,7 +218,9 @@ async def test_nested_unset_default_is_written_only_with_replace(server, caplog,
 
 
 async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
-    """When a Struct's field is UNSET, it should be left alone even with replace=True."""
+    """When a field of a status Struct is `msgspec.UNSET`, the status patch should keep that field's stored value, even
+    with `replace=True`.
+    """
     server.patch(WEBSITES, "a", {"status": {"ready": True}}, namespace="shop")
     cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
     await write_status(server, cls, cls("Failed"), typed=False, replace=True)
@@ -222,8 +228,8 @@ async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
 
 
 async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
-    """When a value that differs from an unset default is stored under an alias, it should still be named in the
-    warning.
+    """When a pydantic status leaves `ready` unset and a non-default value is stored under its alias `isReady`, the
+    warning that the stored value is kept should still name `status.ready`.
     """
     pydantic = pytest.importorskip("pydantic")
     server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")

@@ -26,8 +26,9 @@ def applying(body=None, **options):
 
 
 async def test_writes_use_the_right_metric_verb_event_type_and_namespace(server):
-    """When a reconcile writes, it should count each write under its verb, default Events to Normal, and read only
-    within the namespace.
+    """When a reconcile calls `patch`, `patch_status`, `apply` and `event`, `informer_writes_total` should have a `verb`
+    label for each of the first three, the Event's type should be Normal, and lookups should stay in the object's
+    namespace.
     """
     registry = CollectorRegistry()
 
