@@ -81,7 +81,9 @@ def press_ctrl_c():
 
 @pytest.mark.parametrize("method", [*WAITS, *WAITS_FOR_THE_STOP])
 def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
-    """When Ctrl-C interrupts a wait, it should cancel the wait, add no namespace, and leave the informer running."""
+    """When Ctrl-C interrupts a blocking method, it should cancel only that call and leave the informer running. An
+    interrupted `add_namespace` should not add its namespace.
+    """
     hold(method, press_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
         call(method)
@@ -113,7 +115,7 @@ def busy_handler(pods):
 
 @pytest.mark.usefixtures("busy_handler")
 def test_remove_informer_completes_despite_ctrl_c(factory, pods, monkeypatch):
-    """When Ctrl-C interrupts the wait for a handler, it should still remove the informer."""
+    """When Ctrl-C arrives while `remove_informer` waits for a running handler, the informer should still be removed."""
     monkeypatch.setattr("informer.cache.handlers.Handler.remove", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
         factory.remove_informer(pods)
@@ -135,7 +137,9 @@ def outcome_of_a_stop_during(method, factory, call, hold):
 
 @pytest.mark.parametrize("method", [method for method in WAITS if method != "SharedInformer.remove_namespace"])
 def test_wait_names_the_stop_that_ended_it(factory, call, hold, method):
-    """When a stop ends a wait, it should give that as the cause."""
+    """When the factory is stopped while a method such as `wait_for_sync` blocks, the method should raise an error that
+    says that the factory was stopped.
+    """
     with pytest.raises(InformerError, match=r"^the factory was stopped during the wait: "):
         outcome_of_a_stop_during(method, factory, call, hold).result()
 
@@ -148,13 +152,15 @@ def test_remove_namespace_finishes_or_names_the_stop(factory, call, hold):
 
 @pytest.mark.parametrize("method", WAITS_FOR_THE_STOP)
 def test_stopped_returns_none_after_a_stop(factory, pods, call, hold, method):
-    """When the factory stops while a thread waits for that, it should return None there."""
+    """When a thread is blocked in `stopped()` and the factory is stopped normally, `stopped()` should return None."""
     assert outcome_of_a_stop_during(method, factory, call, hold).result() is None
 
 
 @pytest.mark.usefixtures("busy_handler")
 def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
-    """When the factory stops while a removal waits for a handler, it should end that wait without an error."""
+    """When the factory is stopped while `remove_informer` waits for a running handler, `remove_informer` should return
+    normally.
+    """
     monkeypatch.setattr("informer.blocking.shared_informer.wait_for_thread", lambda *_: pytest.fail("still waiting"))
     with ThreadPoolExecutor(1) as pool:
         removal = pool.submit(factory.remove_informer, pods)
@@ -165,7 +171,9 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
 
 @pytest.mark.parametrize("method", CALLS)
 def test_methods_report_a_stopped_factory(factory, call, method):
-    """When the factory has stopped, it should say so, unless the method only cleans up or waits for the stop."""
+    """When a method is called after `factory.stop()`, it should raise "the factory was stopped". Cleanup methods and
+    `stopped()` should return None instead.
+    """
     factory.stop()
     if method in NEED_A_RUNNING_FACTORY:
         with pytest.raises(InformerError, match=r"^the factory was stopped$"):
@@ -179,7 +187,7 @@ def test_methods_report_a_stopped_factory(factory, call, method):
 
 @pytest.mark.parametrize("method", CALLS)
 def test_methods_can_be_called_from_a_handler(server, factory, pods, call, method):
-    """When a handler calls a method of its own informer or factory, it should return there."""
+    """When an event handler calls a method of its own informer or factory, the call should return without a deadlock."""
     began, returned = threading.Event(), Calls()
 
     def on_add(obj):
@@ -200,7 +208,9 @@ def test_methods_can_be_called_from_a_handler(server, factory, pods, call, metho
 
 @pytest.mark.parametrize("method", [method for method in CALLS if method != "InformerFactory.quarantined"])
 def test_methods_reject_a_call_from_the_loop(pods, call, method, caplog):
-    """When an index function calls a method that needs the loop, it should fail with an explanation and change nothing."""
+    """When an index function, which runs on the informer's event loop, calls a blocking method, the call should fail
+    with an explanation and leave the informer unchanged.
+    """
     pods.add_index("wrong", lambda _: call(method))
     assert "cannot be used from its own thread" in caplog.text
     assert (pods.health.state, [*pods.health.namespaces]) == ("live", ["default", "spare"])
@@ -209,7 +219,9 @@ def test_methods_reject_a_call_from_the_loop(pods, call, method, caplog):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["connection", "official"])
 def test_methods_report_a_fork_in_the_child(kubeconfig, kind):
-    """When the process has forked, it should say so in the child for each call, and leave the parent's informer alone."""
+    """When a forked child calls methods of an inherited informer or factory, they should report the fork, and the
+    parent's informer should keep working.
+    """
     if kind == "official":
         pytest.importorskip("kubernetes")
     source = f"""

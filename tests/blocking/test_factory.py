@@ -22,7 +22,9 @@ class Pod:
 
 
 def test_same_selection_returns_the_same_informer(factory, pods):
-    """When the same selection is requested twice, it should return the same informer, which probes accept."""
+    """When `factory.informer(PODS)` is called twice, it should return the same informer, which `readiness()` should
+    accept.
+    """
     assert factory.informer(PODS) is pods
     assert factory.informers == [pods]
     assert type(pods.lister) is informer.Lister
@@ -43,7 +45,9 @@ def test_arguments_are_forwarded(factory, monkeypatch):
 
 
 def test_invalid_object_is_quarantined_and_the_rest_are_cached(server, client):
-    """When an object is invalid, it should be quarantined, while the others become instances and are counted."""
+    """When one pod fails a check, it should be quarantined, while the other pods are cached as model instances and
+    counted in the `informer_objects` metric.
+    """
     server.create(PODS, pod("bad", timeout="5"))
     registry, quarantined = CollectorRegistry(), Calls()
     with blocking.InformerFactory(client, options=InformerOptions(registry=registry)) as factory:
@@ -57,7 +61,9 @@ def test_invalid_object_is_quarantined_and_the_rest_are_cached(server, client):
 
 
 def test_forbidden_list_raises_instead_of_reading_as_empty(server, factory):
-    """When the list is forbidden, it should raise from the wait and from the lister, and never read as empty."""
+    """When the LIST request gets a 403, `wait_for_sync` and `lister.list` should raise instead of showing an empty
+    cache.
+    """
     server.forbid(PODS)
     pods = factory.informer(PODS)
     eventually(lambda: pods.health.state == "failing")
@@ -70,7 +76,7 @@ def test_forbidden_list_raises_instead_of_reading_as_empty(server, factory):
 
 @pytest.mark.parametrize("of_factory", [True, False])
 def test_wait_for_sync_names_the_stop_that_ended_it(server, factory, monkeypatch, of_factory):
-    """When a stop ends the wait for the sync, it should give that as the cause."""
+    """When the factory is stopped during `wait_for_sync`, the SyncError should say that the factory was stopped."""
     waiting, for_sync = threading.Event(), informer.informers.waiting.for_sync
     monkeypatch.setattr("informer.informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))
     server.faults.add(lambda _: True, faults.Delay(10 * SECONDS), times=None)
@@ -97,7 +103,9 @@ def test_on_unhealthy_may_block(server, client):
 
 
 def test_unstarted_factory_has_no_thread_and_rejects_calls(client):
-    """When a factory has not been started, it should have no thread, say so, and ignore a stop."""
+    """When a factory has not been started, it should have no thread, `informer` and `wait_for_sync` should raise
+    RuntimeError, and `stop` should be a no-op.
+    """
     with no_thread_left():
         factory = blocking.InformerFactory(client)
     for call in (lambda: factory.informer(PODS), factory.wait_for_sync):
@@ -112,7 +120,9 @@ def test_unstarted_factory_has_no_thread_and_rejects_calls(client):
 
 @pytest.mark.parametrize("wrong", [None, "kubeconfig", object()])
 def test_wrong_client_type_is_rejected(wrong):
-    """When the client is not a client, it should be rejected instead of using the default kubeconfig."""
+    """When `InformerFactory` gets None or a string as its client, it should raise TypeError instead of using the
+    default kubeconfig.
+    """
     with pytest.raises(TypeError, match=r"blocking\.connect\(\)"):
         blocking.InformerFactory(wrong)
 
@@ -184,7 +194,9 @@ def test_reads_raise_after_the_stop(server, factory, arguments):
 
 
 def test_stop_waits_for_the_running_call(factory, pods):
-    """When a handler is running, it should let that call finish and read the lister, and begin no other."""
+    """When `stop()` is called while a handler is running, it should wait for the handler, keep the lister readable
+    until then, and deliver no further events.
+    """
     calls = Calls()
 
     def on_add(obj):
@@ -311,7 +323,9 @@ def test_stop_from_the_loop_is_rejected(factory, pods, caplog):
 
 
 def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, caplog):
-    """When a bug stops the informers, it should be logged, and raised by reads, by changes() and by the block."""
+    """When an unexpected exception stops the informers, it should be logged, make lister reads and `changes()` fail,
+    and be raised when the factory's `with` block exits.
+    """
 
     def bug(*_):
         raise AttributeError("a bug")
@@ -334,7 +348,9 @@ def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, 
 
 
 def test_shared_connection_outlives_and_stops_its_factories(kubeconfig):
-    """When factories share a connection, it should outlive each of them, and stop the rest when it is closed."""
+    """When two factories share a connection, stopping one should leave the other working, and closing the connection
+    should stop the remaining factory.
+    """
     with open_client("connection", kubeconfig) as connection:
         first, second = blocking.InformerFactory(connection), blocking.InformerFactory(connection)
         second.start()

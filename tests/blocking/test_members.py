@@ -44,7 +44,9 @@ def touch_and_wait(server, pods, numbers):
 
 
 def test_relist_applies_changed_known_bad_keys(factory):
-    """When the known-bad keys have changed, it should have applied them once relist returns."""
+    """When a pod's namespace/name is added to or removed from the set given to `checks.known_bad`, the pod should be
+    quarantined or restored by the time `relist()` returns.
+    """
     keys = set()
     pods = factory.informer(PODS, checks=[checks.known_bad(keys)])
     pods.wait_for_sync()
@@ -57,7 +59,9 @@ def test_relist_applies_changed_known_bad_keys(factory):
 
 
 def test_wait_for_version_makes_a_write_visible(server, factory):
-    """When it waits for the version of a write, it should then read that write, and time out on a later version."""
+    """When `wait_for_version` returns for the resourceVersion of a new pod, the lister should have that pod. Waiting
+    for a version that never arrives should time out.
+    """
     pods = factory.informer(PODS, namespace=["default", "quiet"])
     version = server.create(PODS, pod("c"))["metadata"]["resourceVersion"]
     pods.wait_for_version(version, timeout=SECONDS, namespace="default")
@@ -69,7 +73,9 @@ def test_wait_for_version_makes_a_write_visible(server, factory):
 
 
 def test_reconnect_reopens_a_silent_watch(server, pods):
-    """When the watch has been silent for long enough, it should reopen it without a list."""
+    """When `reconnect` is called, it should reopen the watch, without a relist, only if nothing was received for
+    `silent_for` seconds.
+    """
     touch_and_wait(server, pods, [1])
     pods.reconnect(silent_for=10 * SECONDS)
     touch_and_wait(server, pods, [2])
@@ -80,7 +86,9 @@ def test_reconnect_reopens_a_silent_watch(server, pods):
 
 
 def test_namespaces_can_be_added_and_removed(server, factory):
-    """When a namespace is added or removed, it should update the lister and the handlers, unless it cannot sync."""
+    """When `add_namespace` or `remove_namespace` is called, the lister and the handlers should see the change. Adding a
+    forbidden namespace should raise SyncError and change nothing.
+    """
     server.create(PODS, ELSEWHERE)
     server.forbid(PODS, namespace="secret")
     pods, deleted = factory.informer(PODS, namespace=["default"]), Calls()
@@ -101,7 +109,9 @@ def test_informer_reports_its_shard(factory, pods):
 
 
 def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
-    """When a handler is blocked in an initial add, it should have a backlog, and sync only after its calls."""
+    """When a handler blocks in `on_add` for an already cached object, its registration should report a backlog, and
+    `has_synced` should be False until it has handled all those objects.
+    """
     began, release = threading.Event(), threading.Event()
     registration = pods.add_handler(on_add=lambda _: began.set() or release.wait(SECONDS))
     assert began.wait(SECONDS)
@@ -115,7 +125,7 @@ def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
 
 
 def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
-    """When a bug stops the informers, it should return that exception, before and after the call of stop."""
+    """When an unexpected exception stops the informers, `stopped()` should return it, both before and after `stop()`."""
     bug = AttributeError("a bug")
 
     def fail(*_):
@@ -146,7 +156,9 @@ def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uws
 
 
 def test_predicate_receives_each_state_in_the_calling_thread(server, factory):
-    """When the predicate blocks, it should delay no update, and then get each state in the calling thread."""
+    """When the predicate of `wait_until` blocks, the cache should keep updating, and the predicate should then get each
+    version of the object in order, in the caller's thread.
+    """
     pods, seen = factory.informer(PODS, model=Pod), []
 
     def is_second(obj):
@@ -163,7 +175,9 @@ def test_predicate_receives_each_state_in_the_calling_thread(server, factory):
 
 
 def test_zero_timeout_checks_the_predicate_once(pods):
-    """When the timeout is 0, it should check the cached state or the object's absence once."""
+    """When `wait_until` has `timeout=0`, it should call the predicate once, with the cached object or with None if
+    there is none.
+    """
     assert pods.wait_until("default/a", bool, timeout=0).name == "a"
     assert pods.wait_until("default/z", lambda obj: obj is None, timeout=0) is None
     with pytest.raises(TimeoutError, match="default/z does not exist"):
@@ -171,7 +185,9 @@ def test_zero_timeout_checks_the_predicate_once(pods):
 
 
 def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monkeypatch):
-    """When the timeout expires while the predicate is behind, it should call it once more, with the latest state."""
+    """When `wait_until` times out while updates are queued for a slow predicate, it should call the predicate once
+    more, with the latest version of the object.
+    """
     timeouts, seen, real_timeout = Calls(), [], asyncio.timeout
 
     def timeout(seconds):
@@ -194,7 +210,7 @@ def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monke
 
 
 def test_slow_predicate_skips_the_oldest_states(server, client):
-    """When the predicate is more than max_backlog states behind, it should skip the oldest."""
+    """When more than `max_backlog` updates are queued for a slow predicate, `wait_until` should skip the oldest."""
     seen = []
 
     def is_last(obj):
@@ -212,7 +228,7 @@ def test_slow_predicate_skips_the_oldest_states(server, client):
 
 @pytest.mark.parametrize("error", [WaitError("no"), TimeoutError(), SystemExit(3), KeyboardInterrupt()], ids=repr)
 def test_predicate_exception_propagates(pods, error):
-    """When the predicate raises, it should raise the same exception, and leave the informer running."""
+    """When its predicate raises, `wait_until` should raise the same exception and leave the informer running."""
 
     def fail(_):
         raise error
@@ -224,13 +240,15 @@ def test_predicate_exception_propagates(pods, error):
 
 
 def test_stop_from_the_predicate_ends_the_wait(factory, pods):
-    """When the predicate itself stops the factory, it should end the wait instead of hanging."""
+    """When its predicate stops the factory, `wait_until` should raise InformerError instead of hanging."""
     with pytest.raises(InformerError, match="the factory was stopped during the wait"):
         pods.wait_until("default/a", lambda _: factory.stop())
 
 
 def test_wait_until_rejects_invalid_arguments(pods):
-    """When the key or the predicate cannot work, it should be rejected at once."""
+    """When `wait_until` gets a pod name without a namespace, or a predicate that is async or not callable, it should
+    raise at once.
+    """
     with pytest.raises(ValueError, match="namespace/name"):
         pods.wait_until("a", bool)
     for predicate in (asyncio.sleep, True):
@@ -265,7 +283,9 @@ def test_remove_informer_stops_only_that_informer(server, factory, pods):
 
 
 def test_remove_informer_waits_for_the_running_call(factory, pods):
-    """When a handler is running, it should let that call finish and read the lister, and begin no other."""
+    """When `remove_informer` is called while a handler is running, it should wait for the handler, keep the lister
+    readable until then, and deliver no further events.
+    """
     calls, release = Calls(), threading.Event()
 
     def on_add(obj):
@@ -285,7 +305,7 @@ def test_remove_informer_waits_for_the_running_call(factory, pods):
 
 
 def test_concurrent_removals_both_wait_for_the_handler(factory, pods):
-    """When a second thread removes the informer during the first one's wait, both should wait for the running call."""
+    """When two threads call `remove_informer` while a handler is running, both should wait for the handler to return."""
     calls, release = Calls(), threading.Event()
     registration = pods.add_handler(on_add=lambda obj: calls.put(obj.name) or release.wait(SECONDS))
     assert calls.next() == "a"
@@ -315,7 +335,9 @@ def test_remove_informer_times_out_and_names_the_handler(factory, pods, monkeypa
 
 
 def test_mutual_informer_removal_does_not_deadlock(factory, pods, caplog):
-    """When the handlers of two informers each remove the other informer, it should not wait for the time limit."""
+    """When the handlers of two informers each remove the other informer, both removals should finish without timing
+    out.
+    """
     other, together, threads = factory.informer(PODS, namespace="default"), threading.Barrier(2), Calls()
 
     def remove(informer):
@@ -331,7 +353,9 @@ def test_mutual_informer_removal_does_not_deadlock(factory, pods, caplog):
 
 
 def test_remove_informer_rejects_a_foreign_argument(client, factory, pods):
-    """When the argument is not an informer of this factory, it should be rejected, and keep its handlers."""
+    """When `remove_informer` gets a Resource or another factory's informer, it should raise and leave the informer's
+    handlers in place.
+    """
     registration = pods.add_handler(on_add=lambda _: None)
     with pytest.raises(TypeError, match="not Resource"):
         factory.remove_informer(PODS)

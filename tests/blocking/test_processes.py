@@ -40,7 +40,9 @@ def arguments(request, kubeconfig):
 
 
 def test_forked_child_fails_without_affecting_the_parent(server, arguments):
-    """When the process forks, it should say so in the child, and the child's stop and exit should spare the parent."""
+    """When a forked child uses an inherited informer, it should get an error that explains the fork. Stopping the
+    factory and exiting in the child should not affect the parent.
+    """
     source = """
 registration = pods.add_handler(on_add=lambda _: None)
 lister = pods.lister

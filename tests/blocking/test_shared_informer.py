@@ -41,7 +41,9 @@ def test_each_handler_runs_in_order_in_its_own_thread(server, pods):
     ],
 )
 def test_invalid_callbacks_are_rejected(pods, callbacks, message):
-    """When a callback cannot work, it should be rejected at once."""
+    """When `add_handler` gets no callback, or one that is async, not callable or has the wrong parameters, it should
+    raise TypeError.
+    """
     with pytest.raises(TypeError, match=message):
         pods.add_handler(**callbacks)
 
@@ -89,7 +91,9 @@ def test_removal_from_handlers_does_not_deadlock(pods, count):
 
 
 def test_handler_gets_no_call_after_removing_itself(server, factory):
-    """When a handler removes itself while changes are pending, it should get no further call, not even for that change."""
+    """When a handler removes itself in `on_add`, it should get no further calls, not even `on_change` for the same
+    event.
+    """
     for name in "cdef":
         server.create(PODS, pod(name))
     pods, registered, calls = factory.informer(PODS), threading.Event(), []
@@ -134,7 +138,9 @@ def test_pending_changes_reach_the_thread_in_one_batch(pods, monkeypatch):
 
 
 def test_handler_syncs_only_after_its_last_initial_add(pods):
-    """When a handler is still in its last initial add, it should keep the wait for that handler's sync waiting."""
+    """When a handler is still in `on_add` for the last already cached object, its registration's `wait_for_sync` should
+    keep waiting.
+    """
     calls, release = Calls(), threading.Event()
 
     def added(new):
@@ -151,7 +157,7 @@ def test_handler_syncs_only_after_its_last_initial_add(pods):
 
 
 def test_handler_cannot_wait_for_its_own_sync(pods):
-    """When a handler waits for its own sync, it should raise instead of hanging."""
+    """When a handler calls `wait_for_sync` on its own registration, the call should raise instead of hanging."""
     registrations, errors = Calls(), Calls()
 
     def added(_):
@@ -201,7 +207,7 @@ def test_changes_are_merged(server, client):
 
 
 def test_changes_resumes_after_an_interruption(server, pods, monkeypatch):
-    """When an exception from a signal handler interrupts the wait, it should continue afterwards with the next change."""
+    """When Ctrl-C interrupts `next()` on the `changes()` iterator, a later `next()` should still return the next event."""
     with pods.changes() as changes:
         assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
         with monkeypatch.context() as patch, interruptible():

@@ -73,7 +73,9 @@ def signatures(function, left_out):
 
 @pytest.mark.parametrize(("twin", "function", "different"), TWINS, ids=[row[1].__qualname__ for row in TWINS])
 def test_blocking_signatures_match_asyncio(twin, function, different):
-    """When a function exists in both forms, it should have the same parameters, defaults, types and overloads."""
+    """When a function exists in both the blocking and the asyncio API, the two should have the same parameters,
+    defaults, types and overloads, apart from listed exceptions.
+    """
     assert signatures(function, different) == signatures(twin, different)
     one_sided = inspect.signature(twin).parameters.keys() ^ inspect.signature(function).parameters.keys()
     assert one_sided - {"client", "api_client"} == different
@@ -82,25 +84,33 @@ def test_blocking_signatures_match_asyncio(twin, function, different):
 
 @pytest.mark.parametrize("member", PROPERTIES)
 def test_blocking_properties_match_asyncio(member):
-    """When a member is a property with asyncio, it should be a blocking property of the same type."""
+    """When a property of the asyncio API also exists in the blocking API, it should be a property of the same type
+    there.
+    """
     twin, blocking_property = both(member)
     assert signatures(blocking_property.fget, set()) == signatures(twin.fget, set())
 
 
 def test_every_function_has_a_twin():
-    """When a public blocking function or member is added, it should be documented and compared with its twin too."""
+    """When the blocking API has a public function or class member, it should be among those that this file compares
+    with their asyncio counterparts.
+    """
     public = [getattr(module, name) for module in (blocking, eviction.blocking) for name in module.__all__]
     assert {one for one in public if inspect.isfunction(one)} <= {row[1] for row in TWINS}
     assert {f"{name}.{member}" for name in CLASSES for member in members(getattr(blocking, name))} == set(MEMBERS)
 
 
 def test_every_asyncio_member_has_a_twin():
-    """When an asyncio member is documented, it should have a blocking twin or be one of the listed exceptions."""
+    """When a method or property of the asyncio informer API is documented, it should exist in the blocking API too, or
+    be listed in ASYNCIO_ONLY.
+    """
     assert documented("cache") ^ set(MEMBERS) == ASYNCIO_ONLY.keys()
 
 
 def test_the_guide_names_the_exceptions():
-    """When a member or a parameter exists in only one form, the guide should name it."""
+    """When a member or parameter exists in only the asyncio or only the blocking API, the blocking guide should list it
+    under "Differences from asyncio".
+    """
     section = page("blocking").partition("## Differences from asyncio")[2].partition("\n## ")[0]
     names = [*ASYNCIO_ONLY, *(f"{name}=" for names in ONE_SIDED.values() for name in names)]
     assert [name for name in names if f"`{name}" not in section] == []

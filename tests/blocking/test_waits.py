@@ -34,7 +34,9 @@ def wait(client, condition=conditions.job_succeeded, name="migrate", **arguments
 
 
 def test_condition_runs_in_the_calling_thread(server, connection) -> None:
-    """When the condition blocks on another call, it should work, because it runs in the calling thread."""
+    """When the condition of `blocking.wait_for` makes another blocking call, it should not deadlock, because the
+    condition runs in the caller's thread.
+    """
     threads = set()
 
     def condition(obj: V1Job) -> bool:
@@ -49,14 +51,16 @@ def test_condition_runs_in_the_calling_thread(server, connection) -> None:
 
 @pytest.mark.long
 def test_throttled_list_is_retried_with_a_zero_timeout(server, connection) -> None:
-    """When the only list of a check is rejected with 429 and a Retry-After, it should be retried."""
+    """When its LIST request gets a 429 with Retry-After, `blocking.wait_for` should retry, even with `timeout=0`."""
     server.faults.add(match("list"), faults.status_answer(429, "TooManyRequests", "try later", retry_after=1))
     assert wait(connection, bool, timeout=0).name == "migrate"
     assert [one.status for one in server.lists()] == [429, 200]
 
 
 def test_failed_wait_raises_the_asyncio_errors(server, connection) -> None:
-    """When a wait fails, it should raise what the asyncio form raises."""
+    """When `blocking.wait_for` times out, finds a failed Job or gets a 403, it should raise TimeoutError, WaitError or
+    SyncError respectively, like the asyncio version.
+    """
     with pytest.raises(TimeoutError, match="active=1"):
         wait(connection, timeout=0)
     with pytest.raises(TimeoutError, match="it does not exist"):
@@ -77,7 +81,9 @@ def test_recheck_period_calls_the_condition_again(connection) -> None:
 
 
 def test_deletion_wait_returns_once_the_object_is_gone(server, connection) -> None:
-    """When the object exists it should time out, and when it is gone or is another object it should return."""
+    """When the object is deleted or has another UID than the given one, `wait_for_deletion` should return. While the
+    object exists, the call should time out.
+    """
     with pytest.raises(TimeoutError, match="still exists"):
         blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", timeout=0)
     blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", uid="an-earlier-one", timeout=120)
@@ -111,7 +117,9 @@ def test_asynchronous_condition_is_rejected(connection) -> None:
 
 @pytest.mark.long
 def test_wait_with_the_official_client_leaves_no_thread(server) -> None:
-    """When the official client is passed, it should leave no thread, and the asyncio form should name this one."""
+    """When `blocking.wait_for` gets the official synchronous client, it should work and leave no thread behind. The
+    asyncio `wait_for` should reject that client and point to `blocking.wait_for`.
+    """
     client = pytest.importorskip("kubernetes.client")
     set_status(server, COMPLETE)
     before = {*threading.enumerate()}

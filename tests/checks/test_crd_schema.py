@@ -105,7 +105,9 @@ def test_object_is_validated_against_its_own_version() -> None:
 
 
 def test_skipped_constraints_are_listed() -> None:
-    """When a schema has CEL rules or unsupported patterns or formats, it should list them in `unjudged`."""
+    """When a CRD has CEL rules, or patterns or formats that `checks.schema` cannot evaluate, the check should skip them
+    and list them in its `unjudged` attribute.
+    """
     rule = {"rule": "self.size() > 1"}
     check = checks.schema(
         crd(
@@ -200,7 +202,9 @@ def test_any_json_is_validated_deterministically(spec: dict[str, object]) -> Non
     ],
 )
 def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) -> None:
-    """When a pattern of Go's means something else in Python, it should be read as Go reads it."""
+    """When a regular expression in a CRD behaves differently in Go and Python, as `$` does before a final newline,
+    `re2_pattern` should follow Go.
+    """
     assert bool(crd_schema.re2_pattern(pattern).search(text)) is matches
 
 
@@ -216,7 +220,9 @@ def test_unsupported_pattern_is_rejected(pattern: str) -> None:
     st.sampled_from(["date", "date-time", "duration", "byte", "ipv4", "cidr", "mac", "uri", "uuid"]),
 )
 def test_formats_never_raise(text: str, name: str) -> None:
-    """When a format validates an arbitrary string, it should return a result and not raise."""
+    """When an arbitrary string is validated against an OpenAPI format such as date or uuid, it should never cause an
+    exception.
+    """
     assert openapi_formats.problem(name, text, "string") in {None, f"not of the format {name}"}
 
 
@@ -234,7 +240,9 @@ def of_spec(schema: str) -> checks.Check:
 
 
 def test_crd_from_pyyaml_is_normalized() -> None:
-    """When a CRD has keywords without a value, or dates that PyYAML has made, it should check as the stored one does."""
+    """When a CRD loaded by PyYAML has empty keywords (`required:`) or a default that became a Python date,
+    `checks.schema` should ignore those keywords and treat the date as a string.
+    """
     check = of_spec("{required: , properties: {default: {type: string, pattern: , default: 2024-01-01}}}")
     assert (fields(check, {}), fields(check, {"default": 1})) == ([], ["spec.default"])
 

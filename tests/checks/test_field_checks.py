@@ -97,7 +97,9 @@ def test_malformed_field_path_is_rejected(text):
     ],
 )
 def test_invalid_duration_is_reported_with_its_path(path, spec, problems):
-    """When a path selects invalid durations, it should report each with its path and value."""
+    """When fields at the path given to `checks.duration` are not valid durations, it should report each with its path
+    and value.
+    """
     assert found(checks.duration(path), spec) == problems
 
 
@@ -125,7 +127,9 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
     ],
 )
 def test_invalid_quantity_is_found_by_both_paths(spec, problems):
-    """When a quantity is invalid, it should be rejected by both the check and the fast path."""
+    """When a quantity is invalid, it should be rejected both by `checks.quantity` and by `Projection`, which validates
+    several fields at once for speed.
+    """
     assert [one for check in SIZES for one in found(check, spec)] == problems
     assert Projection((c.steps, c.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
 
@@ -191,7 +195,9 @@ values = st.recursive(
 
 @given(some_checks, values, values)
 def test_fast_path_never_accepts_an_invalid_object(all_checks, spec, status):
-    """When any check finds a problem in an object, it should not pass the fast path."""
+    """When any single field check rejects an object, `Projection`, which runs all the checks at once for speed, should
+    reject the object too.
+    """
     raw = json.dumps({"metadata": {"name": "a", "x": "1"}, "spec": spec, "status": status}).encode()
     one = KubeObject.parse(raw)
     bad = any(list(check(one)) for check in all_checks)
@@ -200,7 +206,9 @@ def test_fast_path_never_accepts_an_invalid_object(all_checks, spec, status):
 
 
 def test_fast_path_accepts_valid_objects():
-    """When all checked fields of an object are valid or absent, it should pass the fast path."""
+    """When all checked fields are valid or absent, `Projection`, which runs all field checks at once for speed, should
+    accept the object.
+    """
     some = [
         checks.duration("spec.a"),
         checks.duration("spec.b.c"),
@@ -222,7 +230,7 @@ def test_fast_path_accepts_valid_objects():
 
 
 def test_cache_of_accepted_values_is_bounded():
-    """When many different values are accepted, it should limit the number and size of those that it caches."""
+    """When `Projection` validates 1,000 different field values, it should cache at most 256 as valid, and no long ones."""
     projection = Projection([(("spec", "a"), lambda raw: None)])
     for i in range(1000):
         assert projection.passes(b'{"spec":{"a":%d}}' % i)
@@ -250,7 +258,9 @@ def test_cache_of_accepted_values_is_bounded():
     ],
 )
 def test_cached_values_are_not_accepted_at_other_paths(spec: dict[str, Any]):
-    """When values were accepted at some paths, it should still reject them at paths where they are invalid."""
+    """When `Projection` has cached a value as valid for one field, it should still reject that value in a field with
+    another rule.
+    """
     rules = {("a",): b"1", ("b",): b"2", ("c", "d"): b"1"}
     projection = Projection(
         (steps, lambda raw, good=good: None if raw == good else "bad") for steps, good in rules.items()
@@ -290,7 +300,9 @@ FEW = 3
     st.lists(st.sampled_from([b"{}", b'{"other":1}', b'{"refesh":1}', b'{"refresh":null}', b"no JSON"]), max_size=20)
 )
 def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
-    """When no object has a field, and one of the first has a similar name there, the path should count as misspelt."""
+    """When a check names `spec.refresh`, no object has that field, and one of the first few objects has `spec.refesh`,
+    `MisspeltPaths` should report a likely typo.
+    """
     misspelt = MisspeltPaths([checks.duration("spec.refresh"), checks.duration("spec.nothing.like.it")])
     for spec in specs:
         misspelt.look_into(META % spec)
@@ -299,7 +311,9 @@ def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
 
 
 def test_optional_fields_are_looked_for_in_a_few_objects(monkeypatch: pytest.MonkeyPatch):
-    """When a field is in no object of a large list, and nothing is like it, only the first objects should be searched."""
+    """When none of 1,000 objects has a checked field or a similarly named one, `MisspeltPaths` should stop looking for
+    a typo after the first few objects.
+    """
     searched: set[bytes] = set()
 
     def find(raw: bytes, steps: Steps) -> list[Found]:

@@ -34,7 +34,7 @@ def parsed(text: str) -> int | None:
 
 
 def test_go_duration_table_is_complete():
-    """When the table of Go's results is loaded, it should have all its valid and invalid durations."""
+    """When the recorded results of Go's ParseDuration are loaded, they should have all 338 inputs, 157 of them valid."""
     assert len(TABLE) == 338
     assert sum(row["ok"] for row in TABLE) == 157
 
@@ -148,7 +148,9 @@ def test_invalid_quantity_is_rejected(text):
 
 @pytest.mark.parametrize("text", ["+", "-", ".", "Ki", "-.m"])
 def test_quantity_without_digits_is_zero_to_go(text):
-    """When the text has no digit, it should be accepted all the same: Go's ParseQuantity reads it as zero."""
+    """When a quantity has no digits, such as "Ki" or "+", it should be accepted, because Go's ParseQuantity reads it as
+    zero.
+    """
     assert formats.quantity_problem(text) is None
 
 
@@ -254,7 +256,9 @@ def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
 
 @given(st.binary(max_size=30))
 def test_rules_never_raise(raw):
-    """When a rule is given arbitrary bytes, it should return None or a short reason."""
+    """When the validator for durations, quantities, IntOrString or timestamps gets arbitrary bytes, it should return
+    None or a short reason, and never raise.
+    """
     for rule in (formats.duration_rule, formats.quantity_rule, formats.int_or_string_rule, formats.time_rule):
         reason = rule(raw)
         assert reason is None or (reason and len(reason) < 500)

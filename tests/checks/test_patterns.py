@@ -26,7 +26,7 @@ TEXTS = ["".join(letters) for length in range(6) for letters in product("ab.-", 
     ],
 )
 def test_matcher_agrees_with_re(pattern: str) -> None:
-    """When the matcher searches any string of a few letters, it should agree with `re`."""
+    """When the non-backtracking matcher for CRD patterns searches short strings, it should agree with `re.search`."""
     python = re.compile(pattern, re.ASCII)
     step = compiled(python)
     assert step is not None

@@ -52,7 +52,9 @@ def test_of_type_follows_the_go_decoder(name, good, bad):
     ],
 )
 def test_allowed_string_is_case_sensitive(check, types):
-    """When a string is in `allow`, it should pass only in that spelling, and be listed in `expected`."""
+    """When a check has `allow=["Never"]`, it should accept "Never", reject "never", and list "Never" among the expected
+    values.
+    """
     assert problems(check, {"a": "Never"}) == []
     (problem,) = problems(pickle.loads(pickle.dumps(check)), {"a": "never"})
     assert '"Never"' in problem.expected
@@ -91,6 +93,8 @@ def test_required_field_is_reported_only_if_its_parent_exists():
     ],
 )
 def test_path_through_a_list_suggests_a_wildcard(claims, meant):
-    """When a path goes through a list of objects, it should suggest the path with [*], and no command that replaces the list."""
+    """When a check's path is `spec.claims.disks.size` but `claims` is a list of objects, the report should suggest
+    `spec.claims[*].disks.size` instead of a kubectl patch that replaces the list.
+    """
     (problem,) = problems(checks.quantity("spec.claims.disks.size"), {"claims": claims})
     assert problem.no_command.rpartition(" ")[2] == meant

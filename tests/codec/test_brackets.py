@@ -43,7 +43,7 @@ def written(draw: st.DrawFn, value: Any) -> str:
 @pytest.mark.long
 @given(st.data(), st.dictionaries(TEXT, VALUES, max_size=5), SPACE)
 def test_object_fields_agree_with_a_json_parser(data: st.DataObject, value: dict[str, Any], around: str) -> None:
-    """When an object is valid JSON, its members should be those of a real parser."""
+    """When `members` splits a valid JSON object into raw fields, they should decode to the original names and values."""
     text = around + data.draw(written(value)) + around
     assert {name: json.loads(bytes(raw)) for name, raw in members(text.encode()).items()} == value
 
@@ -51,14 +51,14 @@ def test_object_fields_agree_with_a_json_parser(data: st.DataObject, value: dict
 @pytest.mark.long
 @given(st.data(), st.lists(VALUES, max_size=5), SPACE)
 def test_list_elements_agree_with_a_json_parser(data: st.DataObject, value: list[Any], around: str) -> None:
-    """When a list is valid JSON, its elements should be those of a real parser."""
+    """When `elements` splits a valid JSON array into raw items, they should decode to the original values."""
     text = around + data.draw(written(value)) + around
     assert [json.loads(bytes(raw)) for raw in elements(text.encode())] == value
 
 
 @given(st.binary(max_size=60) | st.text(alphabet='{}[],:"\\a1 ', max_size=30).map(str.encode))
 def test_arbitrary_bytes_raise_only_scan_error(data: bytes) -> None:
-    """When the bytes are anything at all, it should return or raise ScanError, and nothing else."""
+    """When the JSON splitters `members` and `elements` get arbitrary bytes, they should raise nothing but ScanError."""
     for look in (members, elements):
         try:
             look(data)
@@ -68,7 +68,7 @@ def test_arbitrary_bytes_raise_only_scan_error(data: bytes) -> None:
 
 @pytest.mark.parametrize("make", [bytes, bytearray, memoryview])
 def test_all_buffer_types_give_the_same_elements(make: Any) -> None:
-    """When the data come as any kind of buffer, it should give views that agree."""
+    """When a JSON array is passed as bytes, bytearray or memoryview, `elements` should return the same items."""
     assert [bytes(one) for one in elements(make(b'[1, {"a": [2]}, "]"]'))] == [b"1", b'{"a": [2]}', b'"]"']
 
 
@@ -142,7 +142,9 @@ def test_malformed_container_is_rejected(look: Any, data: bytes) -> None:
     ],
 )
 def test_field_names_are_unescaped_and_the_last_duplicate_wins(data: bytes, expected: dict[str, bytes]) -> None:
-    """When a name is unusual, it should be read as a parser reads it, and the last of two should count."""
+    """When a JSON object has escaped or duplicate field names, `members` should unescape them and keep the last
+    duplicate.
+    """
     assert {name: bytes(raw) for name, raw in members(data).items()} == expected
 
 
@@ -163,7 +165,7 @@ def test_long_string_needs_bounded_memory(closed: bool) -> None:
 
 
 def test_elements_are_views_of_the_input() -> None:
-    """When a page is scanned, its elements should be views of it, not copies."""
+    """When `elements` splits a JSON array, it should return memoryviews of the input instead of copies."""
     page = bytearray(b'[{"a":1},{"b":2}]')
     first, _ = elements(page)
     page[2:5] = b'"z"'
@@ -183,7 +185,7 @@ TRICKY = st.text('{}[]"\\', max_size=4)
     st.recursive(TRICKY, lambda one: st.lists(one, max_size=2) | st.dictionaries(TRICKY, one, max_size=2), max_leaves=8)
 )
 def test_depth_ignores_brackets_in_strings(value: object) -> None:
-    """When strings are full of brackets, quotes and backslashes, the depth should be exactly that of the value."""
+    """When JSON strings contain brackets, quotes and backslashes, `deeper_than` should not count them as nesting."""
     text, depth = json.dumps([value]).encode(), depth_of([value])
     assert brackets.deeper_than(depth - 1, text)
     assert not brackets.deeper_than(depth, text)

@@ -53,13 +53,13 @@ def _parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.parametrize("text", READ)
 def test_ambiguous_values_are_read_as_kubectl_does(text: str) -> None:
-    """When YAML readers disagree about a value, it should be what kubectl makes of it."""
+    """When YAML parsers disagree about the meaning of a value, `kube_yaml.load` should read it as kubectl does."""
     assert json.dumps(kube_yaml.load(f"v: {text}")["v"]) == json.dumps(READ[text])
 
 
 @pytest.mark.parametrize("case", REFUSED)
 def test_error_names_the_line_without_quoting_it(case: str) -> None:
-    """When a file cannot be read, it should name the line and quote nothing."""
+    """When YAML is invalid, the error should give the line number but not the content, which may be secret."""
     with pytest.raises(ValueError, match=r"^line 2, column") as raised:
         kube_yaml.load(f"a: 1\nv: {REFUSED[case]}")
     assert "hunter2" not in str(raised.value)
@@ -73,7 +73,9 @@ def test_load_all_skips_empty_documents_in_any_encoding(text: str, encoding: str
 
 
 def test_dump_quotes_ambiguous_strings() -> None:
-    """When a string looks like something else to either reader, it should be written in quotes."""
+    """When kubectl or PyYAML would read a string such as "y" or "1e3" as another type, `kube_yaml.dump` should quote
+    it.
+    """
     document = {word: word for word in ("y", "1e3", "089", "0o7", "=", "<<", "12:30", "2024-01-01", ".inf", "")}
     text = kube_yaml.dump(document)
     assert kube_yaml.load(text) == yaml.safe_load(text) == document
@@ -82,7 +84,9 @@ def test_dump_quotes_ambiguous_strings() -> None:
 @pytest.mark.parametrize("first", ["a: 1", '{"a": 1}', "---\n---\na: 1"])
 @pytest.mark.parametrize("notes", ["---\nnote: ask: Zoë", "--- @Zoë's", "...\n@Zoë's"])
 def test_load_ignores_notes_after_the_first_document(first: str, notes: str) -> None:
-    """When the text after a separator is not YAML, it should only fail if all documents are requested."""
+    """When invalid YAML follows the first document and a `---`, `load` should return that document, and `load_all`
+    should raise.
+    """
     assert kube_yaml.load(f"{first}\n{notes}") == {"a": 1}
     with pytest.raises(ValueError, match=r"^line "):
         kube_yaml.load_all(f"{first}\n{notes}")

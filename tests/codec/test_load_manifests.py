@@ -116,7 +116,9 @@ def test_error_gives_the_position_without_the_content(case: str) -> None:
 
 
 def test_lone_surrogate_is_reported_by_position() -> None:
-    """When the text cannot be encoded, it should not raise the UnicodeEncodeError that contains all of it."""
+    """When a manifest contains a lone Unicode surrogate, `load_manifests` should report the line and column instead of
+    raising UnicodeEncodeError, which would hold the whole manifest.
+    """
     with pytest.raises(ValueError, match=r"^line 3, column 7: "):
         load_manifests(f"{YAML}spec: \udce9")
 

@@ -38,13 +38,17 @@ HEADS = [
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
 def test_tolerant_reader_recovers_the_valid_identity_fields(meta: bytes, head: Head) -> None:
-    """When metadata are broken, it should read what can be read, and give no name where the key would be wrong."""
+    """When metadata is malformed, `read_head_tolerant` should recover the valid fields, such as the UID, but return no
+    name if the resulting namespace/name would be wrong.
+    """
     assert metadata.read_head_tolerant(b'{"metadata":' + meta + b',"spec":NaN}') == head
 
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
 def test_fast_reader_agrees_with_the_tolerant_reader(meta: bytes, head: Head) -> None:
-    """When the fast metadata reader returns a result, it should equal that of the tolerant reader."""
+    """When `read_head` can read an object's metadata, it should return the same as `read_head_tolerant`, its slower
+    fallback for malformed JSON.
+    """
     fast = metadata.read_head(b'{"metadata":' + meta + b"}")
     assert fast is None or fast == head
 

@@ -147,7 +147,7 @@ def test_event_with_a_malformed_object_is_split(spec: bytes) -> None:
     ],
 )
 def test_split_event_returns_the_type_and_the_object(line: bytes, kind: str, raw: bytes) -> None:
-    """When a line is an event, it should give type and object."""
+    """When `split_event` gets a line of a watch stream, it should return the event's type and the object's raw JSON."""
     got = raw_json.split_event(line)
     assert (got[0], bytes(got[1])) == (kind, raw)
 
@@ -168,7 +168,9 @@ OBJECT = b'{"metadata":{"name":"a"}}'
     ],
 )
 def test_fast_split_handles_only_the_server_layout(line: bytes, guess: bytes | None) -> None:
-    """When a watch event has the API server's exact layout, it should return the object, and otherwise None."""
+    """When an ADDED or MODIFIED watch event is formatted exactly as the API server writes it, `split_event_fast` should
+    return the object's JSON, and otherwise None.
+    """
     around = b"}}\n" + line + b"}}\n"
     assert raw_json.split_event_fast(line, 0, len(line)) == guess
     assert raw_json.split_event_fast(around, 3, 3 + len(line)) == guess
@@ -191,7 +193,9 @@ PIECES = [
 
 @given(st.sampled_from(PIECES[:2]), st.lists(st.sampled_from(PIECES), max_size=6))
 def test_fast_split_agrees_with_the_full_split(opening: bytes, pieces: list[bytes]) -> None:
-    """When the fast path returns a readable object, it should equal the result of `split_event`."""
+    """When `split_event_fast` extracts a parsable object from a watch event, `split_event` should extract the same
+    bytes.
+    """
     line = b"".join((opening, *pieces))
     guess = raw_json.split_event_fast(line, 0, len(line))
     if guess is not None and metadata.read_head(guess) is not None:
@@ -245,7 +249,9 @@ def test_invalid_json_is_explained(raw: bytes, text: str | None, strict: str | N
 
 @SPECS
 def test_decoding_malformed_bytes_raises_only_value_error(spec: bytes) -> None:
-    """When a hostile object is decoded, it should give a value or a ValueError, never a crash; its metadata stay readable."""
+    """When an object has a malformed spec, decoding should succeed or raise a short ValueError, and the metadata should
+    remain readable unless the JSON itself is invalid.
+    """
     raw = obj("bad", spec)
     for decode in (raw_json.decode_json, lambda one: raw_json.decode_member(one, "spec")):
         try:
@@ -303,7 +309,9 @@ def test_non_object_body_is_not_a_status(body: bytes) -> None:
 
 
 def test_excerpt_is_escaped_and_truncated() -> None:
-    """When bytes are shown, it should be printable ASCII, short, and show that something was left out."""
+    """When `excerpt` formats bytes for a message, it should escape unprintable bytes and end truncated input with an
+    ellipsis.
+    """
     assert raw_json.excerpt(b"a\nb\xff\x1b") == "'a\\nb\\xff\\x1b'"
     assert len(raw_json.excerpt(b"x" * 1000)) < 100
     assert raw_json.excerpt(memoryview(b"x" * 1000)).endswith("…")

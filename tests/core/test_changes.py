@@ -18,12 +18,14 @@ CHANGES: list[Change[KubeObject]] = [
 
 @pytest.mark.parametrize("change", CHANGES[:3], ids=lambda change: type(change).__name__)
 def test_gc_does_not_track_changes_of_kube_objects(change: Change[KubeObject]):
-    """When a change refers only to KubeObjects, it should not be tracked by the garbage collector."""
+    """When an Added, Updated or Removed event holds only KubeObjects, Python's garbage collector should not track it."""
     assert not gc.is_tracked(change)
 
 
 def test_gc_tracks_changes_of_decoded_objects():
-    """When a change and a decoded object form a cycle, it should be tracked by the garbage collector."""
+    """When an Added event forms a reference cycle with an instance of a user's class, Python's garbage collector should
+    track the event.
+    """
 
     class Decoded:
         change: object
@@ -35,7 +37,9 @@ def test_gc_tracks_changes_of_decoded_objects():
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: type(change).__name__)
 def test_change_is_an_immutable_value(change: Change[KubeObject]):
-    """When a change is created, it should support positional matching, compare by its fields and be immutable."""
+    """When an event such as Added or Updated is created, it should support positional `match` patterns, compare by its
+    fields and be immutable.
+    """
     match change:
         case Added(new, initial):
             assert (new, initial) == (NEW, True)

@@ -32,7 +32,9 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
     ],
 )
 def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
-    """When no valid value needs escaping, it should show a patch without a pipeline that does what the script's does."""
+    """When an invalid field's valid values never need JSON escaping, as with a duration, `advice` should suggest a
+    short kubectl patch without sed that sends the same value as the command from `fix_commands()`.
+    """
     invalid = entry(*problems(check, spec))
     (shown,) = fix_commands.advice(invalid).commands
     assert fix_commands.advice(invalid).sentence() == f"To fix it, run: {shown}"
@@ -57,14 +59,18 @@ def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec:
     ],
 )
 def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
-    """When only a pipeline is safe, it should show the field and kubectl edit, and still give scripts the patch."""
+    """When patching an invalid field safely needs a shell pipeline, as for an arbitrary string, `advice` should name
+    the field and suggest kubectl edit, while `fix_commands()` still returns a kubectl patch.
+    """
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
     assert [command.split()[1] for command in invalid.fix_commands()] == ["patch"]
 
 
 def test_status_is_edited_through_the_subresource() -> None:
-    """When a status field needs the editor, it should edit the subresource, and for a CRD fall back to the object."""
+    """When `advice` suggests kubectl edit for a status field, it should add `--subresource=status`, and for a custom
+    resource fall back to a plain edit.
+    """
     status = Problem(("status", "host"), "5", "no", expected_types=("string",))
     assert fix_commands.advice(entry(DRAIN, status)).commands == (EDIT, f"{EDIT} --subresource=status || {EDIT}")
     pod = entry(status, resource=Resource.parse("pods.v1"))
@@ -74,21 +80,27 @@ def test_status_is_edited_through_the_subresource() -> None:
 @pytest.mark.parametrize(("path", "reason"), [((), "no fix command: why"), (("a",), "no fix command for a: why")])
 @pytest.mark.parametrize("key", ["a/b", "not a name"])
 def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, key: str) -> None:
-    """When every problem sets no_command, it should show no command at all, and give that reason before any other."""
+    """When every Problem of an object sets `no_command` (why no patch can fix it), kubectl edit should not be suggested
+    either, and that reason should be reported even if the object's name is also invalid.
+    """
     invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
 
 
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
 def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: str, sent: object) -> None:
-    """When a required field has no known type, the script's command should store JSON as JSON and the rest as a string."""
+    """When a missing field has no known type, the suggested kubectl patch should send `VALUE=3` as JSON and
+    `VALUE=http` as a string.
+    """
     (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
     assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
 
 
 @pytest.mark.long
 def test_only_one_json_value_passes(shell: Shell) -> None:
-    """When a field is not a string, it should produce a valid patch only if the input is exactly one JSON value."""
+    """When the suggested kubectl command repairs an array field, it should produce a valid patch only if `$VALUE` is
+    exactly one JSON value, and not for input such as `1,"b":2`.
+    """
     chance = random.Random(1)
     pieces = [*'[]{},:"\\ \n', "0", "1", "-", ".5", "e3", '"a"', '"b":', "true", "null", "[1]", '{"a":[]}', "#", "x"]
     texts = ["010", "1,000", '1,"b":2', '[1],"b":[2]', "[010]", " ", "\n", "1\n2", '{\n  "a": [1, "]"]\n}\n', " 5"]
@@ -117,7 +129,9 @@ def stored_for(shell: Shell, path: str, typed: str) -> object:
 
 
 def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
-    """When a number would not come back as it was typed, it should be sent as a string, and otherwise as JSON."""
+    """When the suggested kubectl patch is given a number that would change if stored as a number, such as the version
+    1.30, it should send a string. Other numbers should stay numbers.
+    """
     for typed in ["1.30", "1.0", "0.0", "1e3", "-0", "9" * 19, "0.0000001", "1.0000000000000001", "0." + "1" * 18]:
         assert stored_for(shell, "spec.version", typed) == typed
     for typed in ["5", "0", "-1.3", "0.000001", "1766769344000000000", "1.23456789012345", '["a.b"]', '"1.3"', "true"]:
@@ -128,7 +142,9 @@ def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
     "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
 )
 def test_label_or_annotation_is_sent_as_a_string(shell: Shell, path: str) -> None:
-    """When the missing field can only be a string, any value should be sent as one, and a JSON string be unquoted."""
+    """When the suggested kubectl patch adds a label or annotation, it should send even 4711 or true as a string, and
+    not quote an already quoted value again.
+    """
     for typed in ["4711", "true", "null", '{"a": "b"}']:
         assert stored_for(shell, path, typed) == typed
     assert stored_for(shell, path, '"4711"') == "4711"

@@ -45,7 +45,9 @@ def payload(command: str) -> object:
 
 
 def test_command_patches_only_the_invalid_field():
-    """When a duration has no unit, it should patch only that field, with a value from a shell variable."""
+    """When an object has an invalid duration, `fix_commands()` should return a kubectl patch for only that field, which
+    takes the new value from `$VALUE`.
+    """
     (command,) = entry(DRAIN).fix_commands()
     assert command == (
         "kubectl patch nodepools.v1beta1.hypershift.openshift.io pool-a -n clusters --type=merge"
@@ -121,7 +123,9 @@ VERSION = {"op": "test", "path": "/metadata/resourceVersion", "value": "7"}
     ],
 )  # fmt: skip
 def test_json_patch_replaces_an_unsafe_merge_patch(problem, patch):
-    """When a merge patch would replace too much, it should be a JSON patch that tests the old value first."""
+    """When a merge patch would replace too much, such as a whole list, `fix_commands()` should use a JSON patch that
+    tests the old value first.
+    """
     (command,) = entry(problem).fix_commands()
     assert "--type=json" in shlex.split(command)
     assert payload(command) == patch
@@ -155,7 +159,9 @@ NO_TEXT = [
 @pytest.mark.parametrize("expected", NO_TEXT)
 @pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: object):
-    """When a field cannot be a string, it should send a number, object or list unquoted."""
+    """When an invalid field must be a number, object or list, the suggested kubectl patch should send the new value
+    unquoted.
+    """
     (command,) = entry(Problem(path, '"3"', "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], json.dumps(value)))
     assert (patch["spec"]["replicas"] if isinstance(patch, dict) else patch[-1]["value"]) == value
@@ -169,7 +175,9 @@ def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: o
 )  # fmt: skip
 @pytest.mark.parametrize("path", [("spec", "size"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
-    """When a field can be a string, it should quote the value, unless another type is valid too."""
+    """When an invalid field must be a string, the suggested kubectl patch should quote the new value. If other types
+    are valid too, as for IntOrString, it should accept JSON.
+    """
     (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
     assert (patch["spec"]["size"] if isinstance(patch, dict) else patch[-1]["value"]) == "a"
@@ -177,7 +185,9 @@ def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
 
 
 def test_field_name_with_an_emoji_uses_a_merge_patch():
-    """When kubectl could not read a name in a JSON patch, it should be a merge patch."""
+    """When a field name has an emoji, which kubectl cannot read in a JSON patch, `fix_commands()` should use a merge
+    patch.
+    """
     (command,) = entry(
         Problem(("spec", "limits", "\U0001f600"), "1", "odd"), Problem(("spec", "a/b"), "1", "odd")
     ).fix_commands()
@@ -203,7 +213,7 @@ def test_in_one_json_patch_all_tests_come_before_all_changes():
 
 
 def test_field_inside_a_replaced_value_is_not_patched():
-    """When a value is replaced as a whole, there should be no patch for a field inside it."""
+    """When both `spec.a` and `spec.a.b` are invalid, the suggested kubectl patch should set only `spec.a`."""
     (command,) = entry(
         Problem(("spec", "a", "b"), "1", "no"),
         Problem(("spec", "a"), '"x"', "no", "an object"),
@@ -228,14 +238,18 @@ def test_field_inside_a_replaced_value_is_not_patched():
     ],
 )
 def test_missing_command_is_explained(problems, key, version, says):
-    """When no command can fix an object, there should be none, and a reason."""
+    """When no kubectl patch can repair an object, for example because the invalid field is unknown, `fix_commands()`
+    should be empty and `gap` should say why.
+    """
     bad = entry(*problems, key=key, version=version)
     assert bad.fix_commands() == ()
     assert says in fix_commands.gap(bad)
 
 
 def test_problems_without_a_path_are_counted_but_not_patched():
-    """When only some problems have a path, the command should fix those, and a remark count the others."""
+    """When only one of an object's two problems names a field, `fix_commands()` should return one command, and `gap`
+    should say that 1 of 2 problems is not covered.
+    """
     bad = entry(DRAIN, Problem((), "", "ValueError"))
     assert len(bad.fix_commands()) == 1
     assert "1 of 2 problems" in fix_commands.gap(bad)
@@ -243,7 +257,9 @@ def test_problems_without_a_path_are_counted_but_not_patched():
 
 
 def test_a_sensitive_object_is_guarded_by_its_version():
-    """When the object is sensitive, the patch should test its version and not its values."""
+    """When the invalid object is a Secret, the suggested JSON patch should test the resourceVersion instead of
+    revealing the old value.
+    """
     bad = entry(Problem(("data", "a.b"), '"planted"', "no", DURATION), resource=Resource.parse("secrets.v1"))
     assert payload(bad.fix_commands()[0]) == [
         VERSION,
@@ -357,7 +373,9 @@ def test_hostile_strings_cannot_escape_shell_quoting(shell: Shell, text: str):
     )
 )
 def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: list[tuple[list[str | int], str, str]]):
-    """When a variable is unset, it should name that variable and not run kubectl until it is set."""
+    """When a suggested kubectl command is pasted into a shell without setting a variable such as `$VALUE`, it should
+    name the variable and not run kubectl.
+    """
     made = [Problem(("spec", *path), json.dumps(value), "no", expected) for path, value, expected in problems]
     for command in entry(*made).fix_commands():
         assert_asks_first(shell, command)
@@ -376,7 +394,9 @@ def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: li
     ],
 )
 def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
-    """When a value is given, it should be sent as that exact string, unless it is JSON of another expected type."""
+    """When `$VALUE` contains quotes or backslashes, the suggested kubectl patch should send exactly that string, unless
+    the value is JSON of another type that the field accepts.
+    """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
     assert patch in ({"spec": {"user": sent}}, guarded("/spec/user", 0, sent))
@@ -385,7 +405,9 @@ def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
 
 @pytest.mark.parametrize("types", [("string",), ("integer", "string")])
 def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
-    """When sed is not installed, it should produce an invalid patch instead of storing an empty value."""
+    """When the suggested kubectl command needs sed to escape the value and sed is not installed, it should produce an
+    invalid patch instead of storing an empty value.
+    """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
     with pytest.raises(yaml.YAMLError):
@@ -393,7 +415,9 @@ def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
 
 
 def test_two_commands_do_not_share_a_value(shell: Shell):
-    """When both the spec and the status are invalid, it should use a separate variable for each command."""
+    """When the spec and the status each need a kubectl patch, the two commands should take their values from different
+    shell variables.
+    """
     bad = entry(DRAIN, Problem(("status", "lastSeen"), "0", "no string", "time"))
     first, second = ("VALUE1=10m; " + command for command in bad.fix_commands())
     assert shell.paste(first)[0] is not None
@@ -419,14 +443,18 @@ def at(tree: object, path: FieldPath) -> object:
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
 def test_expected_types_determine_quoting(expected: str, types, sent: object):
-    """When a problem has `expected_types`, it should quote the value by those and ignore `expected`."""
+    """When a Problem lists JSON types in `expected_types`, they should decide whether the suggested kubectl patch
+    quotes the value, whatever the description in `expected` says.
+    """
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
     assert ("--type=json" in command) is (len(types) > 1)  # in which kubectl takes a text without quotes
 
 
 def test_field_with_no_command_is_not_patched():
-    """When a problem sets `no_command`, it should leave that field out of the patch and give the reason."""
+    """When a Problem sets `no_command` (why no patch can fix it), `fix_commands()` should patch only the other invalid
+    fields, and `gap` should report that reason.
+    """
     bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
     assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]
     assert fix_commands.gap(bad) == "no fix command for spec: it is a list"

@@ -37,6 +37,8 @@ def test_is_asynchronous_agrees_with_the_call_result(function: Any, wrapped: boo
 
 
 def test_async_callable_subscriber_is_rejected() -> None:
-    """When a quarantine's subscriber has an asynchronous `__call__`, it should be rejected."""
+    """When `Quarantine.subscribe` gets an object with an async `__call__`, it should raise TypeError, because the call
+    would never be awaited.
+    """
     with pytest.raises(TypeError, match="never be awaited"):
         Quarantine().subscribe(Awaited())

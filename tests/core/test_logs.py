@@ -70,7 +70,9 @@ async def test_messages_name_the_server_if_there_are_several(caplog: pytest.LogC
 
 @pytest.mark.parametrize("arguments", [(), ("x",)])
 async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixture, arguments: tuple[str, ...]) -> None:
-    """When the address has a password and a percent sign, a line should show it as it is, without the password."""
+    """When the API server's URL has credentials and a percent sign, the log prefix should omit the credentials and keep
+    the percent sign.
+    """
     async with open_client("kubernetes_asyncio", "http://me:s3cret@127.0.0.1:1/a%20b/") as api:
         with logs.working_for("other"), logs.working_for(server_of(api)):
             logging.getLogger("informer.api").warning("%s" if arguments else "x", *arguments)
@@ -79,7 +81,9 @@ async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixtur
 
 @pytest.mark.parametrize("name", logs.LOGGERS)
 def test_escaping_keeps_the_template(caplog: pytest.LogCaptureFixture, name: str) -> None:
-    """When an argument has a line break, it should be escaped, and the template and other arguments should stay."""
+    """When an argument of a log call has a line break, that argument should be escaped, while the record's format
+    string and its other arguments stay unchanged.
+    """
     template = "100%% of %s and %r failed %d times in %.1f s: %s (%s)"
     logging.getLogger(name).error(template, "a\nb", "c\nd", 3, 0.25, ValueError("\x1b[2J%s"), WIDGETS)
     (record,) = caplog.records
@@ -96,13 +100,17 @@ class TwoLines:
 def test_message_is_escaped_whole_if_no_argument_is_the_cause(
     caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]
 ) -> None:
-    """When no `%s` argument is the cause of a line break, the message should be escaped as a whole."""
+    """When a line break comes from a log call's format string, a `%r` or a named argument, the whole formatted message
+    should be escaped.
+    """
     logging.getLogger("informer.api").error(*call)
     assert caplog.messages == ["a\\nb"]
 
 
 async def test_multiline_reconcile_error_keeps_the_log_template(caplog: pytest.LogCaptureFixture) -> None:
-    """When a reconcile raises an error of two lines, its record should have the template of any other failure."""
+    """When a reconcile raises an error with a two-line message, the log record should keep its usual format string and
+    have the line break escaped in the argument.
+    """
 
     async def give_up(_obj: object, _context: object) -> None:
         raise TerminalError("one\ntwo")

@@ -42,7 +42,9 @@ def interrupt():
 
 
 def test_start_and_close_enter_and_exit_the_context_manager():
-    """When it is started and closed, it should enter and exit the context manager, and reject calls afterwards."""
+    """When a `LoopThread` (an event loop in a background thread) is started and closed, it should enter and exit the
+    async context manager that it was given, and reject later calls.
+    """
     events = []
     with started(events) as thread:
         assert (thread.value, events, thread.problem) == ("value", ["entered"], "")
@@ -55,7 +57,7 @@ def test_start_and_close_enter_and_exit_the_context_manager():
 
 
 def test_start_raises_the_error_of_entering():
-    """When entering fails, it should raise that exception from start."""
+    """When entering its async context manager raises, `LoopThread.start` should raise the same exception."""
 
     @asynccontextmanager
     async def failing():
@@ -67,7 +69,9 @@ def test_start_raises_the_error_of_entering():
 
 
 def test_ctrl_c_cancels_a_hanging_start():
-    """When Ctrl-C arrives while entering hangs, it should cancel the entering."""
+    """When Ctrl-C arrives while `LoopThread.start` hangs in its context manager, it should abort with
+    KeyboardInterrupt.
+    """
 
     @asynccontextmanager
     async def hanging():
@@ -81,7 +85,9 @@ def test_ctrl_c_cancels_a_hanging_start():
 
 
 def test_only_the_first_close_raises_the_exit_error():
-    """When exiting fails, it should raise that exception from the first close only."""
+    """When exiting its async context manager raises, `LoopThread.close` should raise that exception on the first call
+    only.
+    """
 
     @asynccontextmanager
     async def failing():
@@ -96,7 +102,9 @@ def test_only_the_first_close_raises_the_exit_error():
 
 
 def test_call_propagates_context_variables_and_errors():
-    """When a call runs, it should see the caller's context variables and pass its exception to the caller."""
+    """When `LoopThread.call` runs a function in the event loop's thread, the function should see the caller's context
+    variables, and its exception should reach the caller.
+    """
     variable = ContextVar("variable")
     variable.set(7)
     with started() as thread:
@@ -108,7 +116,9 @@ def test_call_propagates_context_variables_and_errors():
 
 
 def test_callback_runs_in_the_calling_thread():
-    """When a call calls back, it should run the function in the calling thread, which may make further calls."""
+    """When a coroutine under `LoopThread.run` passes a function to `call_back`, the function should run in the thread
+    that called `run`, and be able to use the LoopThread again.
+    """
     with started() as thread:
         assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()
         assert thread.run(lambda call_back: call_back(thread.call, abs, -1)) == 1
@@ -120,7 +130,9 @@ def test_callback_runs_in_the_calling_thread():
 
 @pytest.mark.parametrize("where", ["waiting", "callback"])
 def test_ctrl_c_cancels_the_call_and_runs_its_cleanup(where):
-    """When the caller is interrupted, it should cancel the call and execute the callbacks of its cleanup first."""
+    """When Ctrl-C interrupts `LoopThread.run`, it should cancel the coroutine and run the callbacks of its `finally`
+    block before raising KeyboardInterrupt.
+    """
     events = []
 
     async def call(call_back):
@@ -141,7 +153,7 @@ def test_ctrl_c_cancels_the_call_and_runs_its_cleanup(where):
 
 
 def test_close_fails_a_running_call():
-    """When another thread closes it during a call, it should end that call with an error."""
+    """When a `LoopThread` is closed while another thread waits in `run`, that call should raise InformerError."""
     waiting = threading.Event()
 
     async def call(_):
@@ -179,7 +191,7 @@ def test_executor_jobs_use_daemon_threads():
 
 
 def test_close_aborts_open_sockets():
-    """When a connection is still open at the end, as one in its TLS shutdown is, it should close that socket."""
+    """When a connection is still open, for example during a TLS shutdown, `LoopThread.close` should close its socket."""
     ours, theirs = socket.socketpair()
     with theirs, started() as thread:
         thread.run(lambda _: asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=ours))

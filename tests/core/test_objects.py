@@ -35,7 +35,9 @@ def compact(value: Any) -> bytes:
 
 
 def test_parse_keeps_the_identity_and_the_bytes() -> None:
-    """When an object is parsed, it should carry its identity and its bytes as they are."""
+    """When `KubeObject.parse` reads JSON, it should expose the name, namespace, UID, resourceVersion and original
+    bytes.
+    """
     raw = json.dumps(POD).encode()
     obj = KubeObject.parse(raw)
     assert (obj.name, obj.namespace, obj.uid, obj.resource_version) == ("a", "team-a", "u", "7")
@@ -80,7 +82,7 @@ def test_reading_invalid_json_raises_value_error() -> None:
 
 
 def test_metadata_are_decoded_once() -> None:
-    """When metadata are asked for twice, they should be the same value."""
+    """When `KubeObject.metadata` is read twice, it should return the same instance."""
     obj = KubeObject.parse(compact(POD))
     assert isinstance(obj.metadata, ObjectMeta)
     assert obj.metadata is obj.metadata
@@ -146,7 +148,9 @@ def untyped(body: dict[str, Any]) -> bytes:
 
 @given(NAMES, NAMES, BODIES)
 def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, body: dict[str, Any]) -> None:
-    """When a built-in object comes once in a LIST and once by WATCH, it should be the same content with one digest."""
+    """When an object arrives without kind and apiVersion in a LIST and with them in a watch, `same_content` and
+    `content_digest` should treat the two as equal.
+    """
     assume(set(body) - {"kind", "apiVersion"})
     one, other = typed(kind, version, body), untyped(body)
     assert same_content(one, other)
@@ -156,7 +160,7 @@ def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, bod
 
 @given(BODIES, BODIES)
 def test_same_content_is_equality(one: dict[str, Any], other: dict[str, Any]) -> None:
-    """When two objects of one form are compared, same content should mean equal objects."""
+    """When two JSON objects have no kind or apiVersion, `same_content` should be true exactly if they are equal."""
     a, b = compact(one), compact(other)
     assert same_content(a, a)
     if not {"kind", "apiVersion"} & (one.keys() | other.keys()):
@@ -231,7 +235,7 @@ def test_same_content_ignores_only_type_meta_and_formatting(one: bytes, other: b
 
 
 def test_attribute_error_suggests_item_access() -> None:
-    """When somebody writes `obj.spec`, as with other clients, the error should say how it is read here."""
+    """When code reads `obj.spec`, as with other clients, the AttributeError should suggest `obj['spec']`."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a"}, "spec": {}}')
     with pytest.raises(AttributeError, match=r"no attribute 'spec'; a member of the object is read as obj\['spec'\]"):
         obj.spec  # type: ignore[attr-defined]  # noqa: B018 - the mistake
@@ -291,14 +295,18 @@ def test_metadata_attribute_error_suggests_the_equivalent(name: str, hint: str) 
 
 @pytest.mark.parametrize("labels", [{"app": "web"}, 7], ids=["well-formed", "with malformed labels"])
 def test_metadata_has_the_identity_of_the_object(labels: object) -> None:
-    """When somebody reads `obj.metadata.name` and its siblings, as with other clients, they should be the object's."""
+    """When name, namespace, uid and resource_version are read from `obj.metadata`, they should have the object's
+    values, even if its labels are malformed.
+    """
     fields = {"name": "a", "namespace": "shop", "uid": "u", "resourceVersion": "7", "labels": labels}
     meta = KubeObject.parse(compact({"metadata": fields})).metadata
     assert (meta.name, meta.namespace, meta.uid, meta.resource_version) == ("a", "shop", "u", "7")
 
 
 def test_metadata_is_compared_without_its_identity() -> None:
-    """When an update changes only the version, the metadata should stay equal: programs filter updates that way."""
+    """When an update changes only the resourceVersion, `old.metadata == new.metadata` should hold, because programs
+    filter updates that way.
+    """
     old, new, labelled = (
         KubeObject.parse(compact({"metadata": {"name": "a", "resourceVersion": version, "labels": labels}})).metadata
         for version, labels in [("1", {}), ("2", {}), ("2", {"app": "web"})]
@@ -309,7 +317,9 @@ def test_metadata_is_compared_without_its_identity() -> None:
 
 
 def test_identity_is_not_serialized() -> None:
-    """When a program copies `obj.metadata` into a body, it should not write a version that changes with each write."""
+    """When `obj.metadata` is serialized, for example into a request body, it should omit the name, namespace, UID and
+    resourceVersion.
+    """
     meta = KubeObject.parse(compact({"metadata": {"name": "a", "uid": "u", "resourceVersion": "7"}})).metadata
     assert msgspec.to_builtins(meta).keys().isdisjoint({"name", "namespace", "uid", "resourceVersion"})
 
@@ -440,7 +450,9 @@ def test_sentry_and_devtools_show_only_the_repr() -> None:
 
 
 def test_item_repr_hides_the_decoded_value() -> None:
-    """When an Item or a Deleted is printed, it should show only the type of the decoded value."""
+    """When the wrapper of a listed or deleted object (`Item`, `Deleted`) is printed, it should show the object's type
+    but not its content, which may be secret.
+    """
     password = {"password": "hunter2"}
     for carrier in (Item("a/s", "u", "7", {}, password), Deleted("a/s", "u", "7", password)):
         assert "hunter2" not in repr(carrier)
@@ -451,7 +463,9 @@ def test_item_repr_hides_the_decoded_value() -> None:
 @pytest.mark.parametrize("member", ["labels", "annotations", "namespace", "uid", "resourceVersion", "managedFields"])
 @pytest.mark.parametrize("value", ["null", "7", '{"a": null}', "nul", '"\\ud800"'])
 def test_parse_accepts_what_an_informer_accepts(member: str, value: str) -> None:
-    """When metadata has a null or a wrong type, `parse` should take what an informer takes, with the same identity."""
+    """When a metadata field is null or malformed, `KubeObject.parse` should accept the object exactly if an informer
+    does, and give the same namespace, name, UID and metadata.
+    """
     raw = f'{{"metadata": {{"name": "a", "{member}": {value}}}}}'.encode()
     item = ItemDecoder(WIDGETS, 1 << 20, managed_fields=True).decode_tolerant(raw)
     if isinstance(item, Item):

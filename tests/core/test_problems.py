@@ -48,7 +48,9 @@ def test_path_text_quotes_special_names_in_brackets(path, text):
 
 @given(st.text(st.characters(codec=None, exclude_categories=()), max_size=300), st.integers(1, 200))
 def test_excerpts_are_short_printable_ascii(text, limit):
-    """When any text is shortened, it should be printable ASCII, and no longer than the limit and the count."""
+    """When `excerpt` shortens arbitrary text, the result should be printable ASCII, and exceed the limit only by a
+    short truncation note.
+    """
     shown = excerpt(text, limit)
     assert shown.isascii()
     assert shown.isprintable()
@@ -68,7 +70,7 @@ json_values = st.recursive(
 
 @given(json_values, st.booleans())
 def test_excerpt_of_a_json_text_that_fits_is_equal_json(value, ascii_only):
-    """When a JSON text fits, its excerpt should be an equal JSON text."""
+    """When JSON text is within the length limit, the output of `excerpt` should parse to the same value."""
     text = json.dumps(value, ensure_ascii=ascii_only)
     assert json.loads(excerpt(text, 10_000)) == value
 
@@ -96,7 +98,9 @@ def test_short_value_is_shown_unchanged(text):
     ids=["Go's", "capitals", "no escape", "after a backslash", "needed", "no new escape", "not ASCII", "fits now"],
 )
 def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
-    """When a value comes with escapes for printable characters, as Go writes `<`, it should be shown as it was typed."""
+    """When an invalid value has Unicode escapes for printable characters, as Go writes for `<`, a Problem should show
+    the characters themselves.
+    """
     problem = Problem(("spec", "x"), text, "bad")
     assert problem.value == shown
     assert json.loads(problem.value) == json.loads(text)
@@ -113,7 +117,7 @@ def test_a_shown_value_is_equal_json(text: str) -> None:
 
 
 def test_problem_shortens_and_cleans_whatever_a_check_writes():
-    """When a check writes long texts with control characters, a problem should keep short, printable ones."""
+    """When a Problem is created with very long strings or control characters, it should truncate and escape them."""
     problem = Problem(["spec", "x"], "y" * 10_000, "a\nb\x1b[31m" + "z" * 10_000, "é" * 10_000)
     assert problem.path == ("spec", "x")
     for text in (problem.value, problem.reason, problem.expected, str(problem)):
@@ -130,13 +134,13 @@ def test_summary_names_each_field_with_value_and_reason_in_one_line():
 
 
 def test_summary_of_very_many_problems_counts_the_rest():
-    """When there are 50 problems, the summary should name the first and count the others."""
+    """When an object has 50 invalid fields, its summary should list ten and end with "and 40 more"."""
     bad = entry(*(Problem(("spec", "l", i), "0", "no") for i in range(50)))
     assert bad.summary.endswith("; and 40 more")
 
 
 def test_to_dict_is_the_untouched_object_fresh_each_time():
-    """When an entry is read, it should give the whole object, and a new copy at each call."""
+    """When `QuarantinedObject.to_dict` is called, it should return a new, exact copy of the invalid object each time."""
     bad = entry(raw=b'{"metadata":{"name":"pool-a","finalizers":["f"]},"spec":{"x":9007199254740993}}')
     first = bad.to_dict()
     assert first["spec"]["x"] == 9007199254740993
@@ -157,7 +161,9 @@ def test_to_dict_is_the_untouched_object_fresh_each_time():
     ids=["NaN", "lone surrogate", "no UTF-8", "control character", "5000 digits", "minus 5000 digits"],
 )
 def test_to_dict_tolerates_non_strict_json(spec, read):
-    """When the bytes are not strict JSON, it should still return the object, so that a finalizer can run."""
+    """When a quarantined object has NaN or invalid UTF-8, `to_dict` should still return it, so that a finalizer can
+    run.
+    """
     found = entry(raw=b'{"metadata":{"name":"pool-a"},"nan":NaN,"spec":%b}' % spec).to_dict()
     assert found["metadata"] == {"name": "pool-a"}
     assert found["spec"] == read or found["spec"] != found["spec"]
@@ -165,13 +171,17 @@ def test_to_dict_tolerates_non_strict_json(spec, read):
 
 @pytest.mark.parametrize("raw", [b"{", b"[" * 100_000, b"[1]", b"\xff"])
 def test_to_dict_names_the_key_of_an_unparsable_object(raw):
-    """When the bytes hold no object, reading them should be an error that names the key."""
+    """When a quarantined object cannot be parsed as a JSON object, `to_dict` should raise a ValueError with its
+    namespace/name.
+    """
     with pytest.raises(ValueError, match="clusters/pool-a"):
         entry(raw=raw).to_dict()
 
 
 def test_to_dict_after_the_bytes_were_dropped_says_so():
-    """When the bytes were dropped, reading them should be an error that names the key and the reason."""
+    """When the quarantine has discarded an object's JSON to stay within `max_bytes`, `to_dict` should raise
+    ContentNotKeptError with the namespace/name and that reason.
+    """
     bad = evolve(entry(), raw=None)
     with pytest.raises(
         ContentNotKeptError, match="clusters/pool-a was not kept: the quarantine is over its max_bytes"
@@ -191,7 +201,7 @@ def test_annotations_are_kept_only_in_the_raw_json():
 
 
 def test_copies_of_an_entry_share_their_bytes():
-    """When the quarantine drops bytes, they should be gone for everybody who holds an entry of the same content."""
+    """When the JSON of a QuarantinedObject is discarded to save memory, its copies should lose the JSON too."""
     bad = entry()
     later = evolve(bad, times_seen=2)
     bad.content.raw = None
@@ -200,7 +210,7 @@ def test_copies_of_an_entry_share_their_bytes():
 
 
 def test_repr_has_neither_bytes_nor_values():
-    """When an entry is printed, it should show which object it is, and nothing of its content."""
+    """When a QuarantinedObject is printed, it should show the resource and the name, but no field values."""
     bad = entry(
         Problem(("spec", "a"), '"planted"', "planted"),
         raw=b'{"metadata":{"name":"pool-a","deletionTimestamp":"x"},"spec":"planted"}',
@@ -229,7 +239,9 @@ def test_termination_names_the_finalizers(finalizers: tuple[str, ...], words: st
 
 
 def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
-    """When the object is sensitive, its entry should keep metadata and paths alone."""
+    """When a Secret is quarantined, the QuarantinedObject should keep metadata such as labels and the paths of the
+    invalid fields, but none of the Secret's data.
+    """
     planted = "cGxhbnRlZA"
     raw = json.dumps(
         {
@@ -273,13 +285,15 @@ def test_custom_check_shows_expected_for_a_sensitive_object():
 
 
 def test_pickles_with_the_old_module_name_load():
-    """When a pickle or an import names the module that QuarantinedObject was released in, it should be found."""
+    """When a pickle refers to QuarantinedObject in its former module, `informer.problems`, it should still load."""
     assert pickle.loads(b"cinformer.problems\nQuarantinedObject\n.") is QuarantinedObject
     assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
 
 
 def test_expected_types_survive_a_pickle_that_has_none():
-    """When a pickle of a problem has expected types they should be kept, and one from before they existed should have none."""
+    """When a Problem is unpickled, it should keep its `expected_types`, or get an empty tuple if the pickle predates
+    that attribute.
+    """
     problem = Problem(("spec", "size"), "0", "no", expected_types=("integer",))
     assert pickle.loads(pickle.dumps(problem)).expected_types == ("integer",)
     old = Problem.__new__(Problem)

@@ -31,7 +31,9 @@ PARSED = [
 
 @pytest.mark.parametrize(("text", "resource", "path"), PARSED, ids=[row[0] for row in PARSED])
 def test_qualified_name_round_trips(text: str, resource: Resource, path: str) -> None:
-    """When kubectl's full form is parsed, it should give the resource, its path, and the same text back."""
+    """When `Resource.parse` gets a name in kubectl's form plural.version.group, the result should have the right URL
+    path, and `str()` should return the same name.
+    """
     assert Resource.parse(text) == resource
     assert Resource.parse(text).path() == path
     assert str(resource) == text
@@ -199,5 +201,7 @@ def test_equality_ignores_the_kind() -> None:
     ],
 )
 def test_core_secrets_are_always_sensitive(resource: Resource, sensitive: bool) -> None:
-    """When a resource holds core Secrets, it should be sensitive whatever a caller says."""
+    """When a Resource denotes core/v1 Secrets, it should be marked sensitive, which keeps values out of logs, even if
+    the caller passes `sensitive=False`.
+    """
     assert resource.sensitive is sensitive

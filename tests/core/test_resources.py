@@ -17,14 +17,18 @@ CONSTANTS = {name: value for name, value in vars(resources).items() if isinstanc
 
 
 def test_constants_are_exported_and_named_after_their_plural() -> None:
-    """When a constant is defined, it should be exported, and be named after its plural."""
+    """When `informer.resources` defines a constant such as PODS, it should be in `__all__` and be named after the
+    resource's plural.
+    """
     assert sorted(resources.__all__) == sorted(CONSTANTS)
     odd = [name for name, resource in CONSTANTS.items() if name.replace("_", "").lower() != resource.plural]
     assert odd == ["EVENTS_K8S_IO"]
 
 
 def test_constants_equal_constructed_resources() -> None:
-    """When a user constructs or parses the same resource, it should equal the constant and have the same hash."""
+    """When a built-in resource is constructed or parsed, as in `Resource.parse("pods.v1")`, it should equal its
+    constant (`resources.PODS`) and have the same hash.
+    """
     for constant in CONSTANTS.values():
         parts = (constant.group, constant.version, constant.plural)
         written = {
@@ -37,18 +41,24 @@ def test_constants_equal_constructed_resources() -> None:
 
 
 def test_only_secrets_are_sensitive() -> None:
-    """When a constant is used, it should hide values exactly if it is the one for Secrets."""
+    """When the constants of `informer.resources` are inspected, only SECRETS should be marked sensitive, which keeps
+    values out of logs.
+    """
     assert [name for name, resource in CONSTANTS.items() if resource.sensitive] == ["SECRETS"]
 
 
 async def test_constant_and_equal_resource_share_an_informer() -> None:
-    """When a factory is asked for a constant and for the same resource written out, it should return one informer."""
+    """When a factory is asked for `resources.PODS` and for `Resource("", "v1", "pods")`, it should return the same
+    informer.
+    """
     async with FakeApiServer() as server, server.api_client() as api, InformerFactory(api) as factory:
         assert factory.informer(resources.PODS) is factory.informer(Resource("", "v1", "pods"))
 
 
 def test_the_official_client_has_the_same_paths() -> None:
-    """When the generated client can list a stable kind, a constant should have that path, also for the newest kinds."""
+    """When kubernetes_asyncio has a list method for a GA resource, `informer.resources` should have a constant with the
+    same URL path, except for autoscaling/v1.
+    """
     package = importlib.util.find_spec("kubernetes_asyncio")
     listed = set()
     for file in Path(package.origin).parent.glob("client/api/*_v[12]_api.py"):
@@ -64,7 +74,9 @@ def test_the_official_client_has_the_same_paths() -> None:
 
 
 def test_reference_page_lists_every_constant() -> None:
-    """When the reference lists the constants, each row should agree with its constant, and none should be missing."""
+    """When `informer.resources` defines a constant, the reference documentation should list it with the right
+    apiVersion, kind and scope.
+    """
     (rows,) = tables(page("reference/resources")).values()
     assert [row[:4] for row in rows] == [
         [f"`{name}`", f"`{resource.api_version}`", resource.kind, "namespace" if resource.namespaced else "cluster"]

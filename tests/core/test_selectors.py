@@ -109,7 +109,9 @@ def test_invalid_label_selector_is_rejected(text: str):
     there=st.booleans(),
 )
 def test_equality_is_a_subset_test(wanted: dict[str, str], labels: dict[str, str], there: bool):
-    """When only equalities are joined, it should match exactly the supersets, in every spelling."""
+    """When a label selector is written as `a=x,b=y` or as `a in (x),b in (y)`, it should match exactly the objects that
+    have all those labels. With `!=` or `notin`, it should match those that have none.
+    """
     labels = labels | wanted if there else labels
     expected = wanted.items() <= labels.items()
     assert compile_label_selector(",".join(f"{k}={v}" for k, v in wanted.items()))(labels) is expected
@@ -122,14 +124,14 @@ def test_equality_is_a_subset_test(wanted: dict[str, str], labels: dict[str, str
 
 @given(st.text(alphabet="ab=!(),<> in\\./", max_size=20))
 def test_any_string_compiles_or_raises_value_error(text: str):
-    """When any text is given, it should compile or raise ValueError, nothing else."""
+    """When an arbitrary string is compiled as a label or field selector, it should either work or raise ValueError."""
     for compiler in (compile_label_selector, compile_field_selector):
         with contextlib.suppress(ValueError):
             assert isinstance(compiler(text)({"a": "b"}), bool)
 
 
 def test_compiled_selectors_are_cached():
-    """When the same text comes again, it should return the same function."""
+    """When `compile_label_selector` gets the same selector twice, it should return the same function."""
     assert compile_label_selector("app=web") is compile_label_selector("app=web")
 
 
@@ -160,7 +162,9 @@ OBJECT = {
     ],
 )
 def test_field_selectors_compare_strings_at_a_path(text: str, expected: bool):
-    """When an object is matched, it should compare text at the dotted path, a missing field being empty."""
+    """When a field selector such as `metadata.name=x` is evaluated, it should compare the field as a string, and treat
+    a missing field as empty.
+    """
     assert compile_field_selector(text)(OBJECT) is expected
 
 

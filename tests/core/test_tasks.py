@@ -33,7 +33,9 @@ async def test_tasks_begin_later_and_in_order() -> None:
 
 
 async def test_custom_task_factory_sees_each_task() -> None:
-    """When a tracer has a task factory, it should see each task; one that is cancelled at once should never begin, nor warn."""
+    """When the event loop has a custom task factory, `create_task` should use it. A task that is cancelled immediately
+    should neither run nor cause a warning.
+    """
     loop, log, made = asyncio.get_running_loop(), list[str](), list[Any]()
     inner = loop.get_task_factory() or (lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options))
     loop.set_task_factory(lambda *args, **options: made.append(inner(*args, **options)) or made[-1])
@@ -46,7 +48,7 @@ async def test_custom_task_factory_sees_each_task() -> None:
 
 
 async def test_a_handler_waits_for_its_registration() -> None:
-    """When a handler is added to a full cache, it should not be called before `add_handler` has returned."""
+    """When a handler is added to an informer that has synced, it should not be called before `add_handler` returns."""
     async with FakeApiServer([WEBSITES]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(WEBSITES, website())
         websites, seen = factory.informer(WEBSITES), list[KubeObject]()

@@ -46,7 +46,9 @@ def test_quantity_keeps_the_notation_of_its_first_operand(compute, text):
 
 
 def test_quantity_accepts_a_float_operand_but_not_a_string():
-    """When a quantity meets a float, the float should count as its decimal digits; other types should be rejected."""
+    """When a Quantity is compared with a float such as 0.3, it should treat the float as exactly 300m. A string operand
+    should raise TypeError.
+    """
     assert Quantity("300m") <= 0.3
     assert Quantity("300m") < Decimal("0.31")
     with pytest.raises(TypeError):
@@ -64,7 +66,9 @@ def test_quantity_converts_exactly_unless_it_is_huge():
 
 
 def test_quantity_as_the_right_operand_sets_the_notation():
-    """When only the right operand is a quantity, the order should be kept, and the result should have its notation."""
+    """When the left operand is a plain number or a zero Quantity, the result should use the notation of the right
+    operand: `4096 - Quantity("1Ki")` is 3Ki.
+    """
     assert str(4096 - Quantity("1Ki")) == "3Ki"
     assert str(Quantity(0) + Quantity("1Ki")) == "1Ki"
     assert str(Quantity(0) + 1024) == "1024"
@@ -77,6 +81,8 @@ def test_ordering_a_quantity_against_a_string_raises():
 
 
 def test_binary_quantity_is_capped_at_int64():
-    """When a binary quantity exceeds an int64, it should be capped as in Go, and a larger sum should be decimal."""
+    """When a quantity such as 8Ei is parsed, it should be capped at the largest int64, as in Go. A computed result such
+    as 4Ei * 2 should not be capped, and should be formatted in decimal.
+    """
     assert str(Quantity("8Ei")) == "9223372036854775807"
     assert str(Quantity("4Ei") * 2) == "9223372036854775808"

@@ -109,7 +109,7 @@ def official():
 
 @pytest.mark.long
 def test_instances_share_nothing(official):
-    """When one instance is changed, other instances and later ones should not be."""
+    """When a V1Probe that `Reader` returned is modified, it should not affect any other V1Probe from that reader."""
     reader = Reader(official.V1Probe, THINGS)
     first, second = (reader.read(thing({"exec": {"command": ["true"]}})) for _ in range(2))
     first.period_seconds = 5
@@ -139,5 +139,7 @@ def test_a_subclass_keeps_its_own_state(official):
 
 @pytest.mark.long
 def test_a_problem_names_the_key(official):
-    """When a field that the client stores under another name is invalid, the problem should have the JSON key."""
+    """When `exec` of a V1Probe is invalid, it should be reported under its JSON name, although the official client
+    gives the attribute another name.
+    """
     assert named(official.V1Probe, {"exec": {"command": "true"}}) == [("exec.command", '"true"')]

@@ -73,7 +73,9 @@ def test_missing_top_level_field_is_reported(raw):
 
 
 def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
-    """When a caller has decoded only a part, a path that leads nowhere should not become a fix command."""
+    """When only the spec was decoded, so that msgspec's error names `count` instead of `spec.count`, `problems_of`
+    should report no field path, because a patch of that path would be wrong.
+    """
     raw = b'{"spec":{"count":"x"}}'
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.convert({"count": "x"}, Spec)
@@ -211,7 +213,9 @@ class Range(msgspec.Struct):
     ],
 )
 def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
-    """When a key is invalid or the invalid value is unknown, it should offer no fix command."""
+    """When msgspec rejects a map key, or does not say which value in the spec is invalid, `problems_of` should rule out
+    suggesting a kubectl patch, which would also replace the valid values.
+    """
     raw = f'{{"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(raw, type=msgspec.defstruct("Holder", [("spec", wanted)]))
@@ -229,7 +233,9 @@ def test_invalid_root_key_quotes_nothing_of_the_object():
 
 
 def test_unresolvable_inner_path_reports_the_outer_map():
-    """When the path of a `decode=` error cannot be followed into an inner map, the outer map should be blamed."""
+    """When a msgspec error points into a nested map that the object lacks, `problems_of` should report the path of the
+    outer map.
+    """
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"it": {"a": {"sizes": {"b": "c"}}}}', type=hint)

@@ -48,14 +48,18 @@ class Strict(msgspec.Struct, forbid_unknown_fields=True):
     ],
 )
 def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected):
-    """When msgspec rejects a value, the problem should have a path and types only as far as they are certain."""
+    """When msgspec rejects a value in a `decode=` function, the reported Problem should give the field path and the
+    expected JSON types where they can be determined, and should not guess them.
+    """
     (problem,) = decoded(struct(hint), {"it": value})
     assert summary(problem) == expected
 
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
 def test_error_without_a_type_infers_it_from_the_value(value, expected):
-    """When an error names no type, a string should stay a string, and a list should not be replaced as a whole."""
+    """When a msgspec error does not say which type it expected, `problems_of` should expect a string if the invalid
+    value is a string, and rule out suggesting a kubectl patch if the value is a list.
+    """
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())
     assert summary(problem) == ("it", *expected)
@@ -64,7 +68,9 @@ def test_error_without_a_type_infers_it_from_the_value(value, expected):
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("path", ["$.other[...]", "$.other", "$ odd"])
 def test_msgspec_path_outside_the_object_is_dropped(path, again):
-    """When the function decoded only a part of the object, the problem should have no path and name no line of code."""
+    """When a `decode=` function raises a msgspec error whose path does not exist in the object, the reported Problem
+    should have msgspec's message, but no field path and no source line.
+    """
 
     def decode(_: bytes) -> None:
         raise msgspec.ValidationError(f"Expected `int`, got `str` - at `{path}`")
@@ -74,7 +80,9 @@ def test_msgspec_path_outside_the_object_is_dropped(path, again):
 
 
 def test_exception_in_decode_names_its_line():
-    """When the function raises an ordinary exception, the reason should name its line, if Python code raised it."""
+    """When a `decode=` function raises an exception such as KeyError, the reported reason should name the source line,
+    provided that the exception has a traceback.
+    """
     (problem,) = decoded(lambda raw: json.loads(raw)["size"], {})
     assert problem.reason.startswith("KeyError: 'size' (raised at test_decoder_messages.py:")
     assert problems_of(KeyError("size"), b"{}")[0].reason == "KeyError: 'size'"
@@ -86,7 +94,9 @@ def pydantic_problems(hint: Any, value: Any, **config: Any) -> list[Problem]:
 
 
 def test_pydantic_problem_lists_the_expected_types():
-    """When pydantic rejects a value, the problem should have the types of all branches, or of the sized container."""
+    """When pydantic rejects a value, the reported Problem should list the valid JSON types: integer and boolean for
+    `int | bool`, or array for a list that is too short.
+    """
     field = pytest.importorskip("pydantic").Field(min_length=1)
     assert {summary(one) for one in pydantic_problems(int | bool, {"it": "a"})} == {
         ("it", ("integer", "boolean"), False)
@@ -97,7 +107,9 @@ def test_pydantic_problem_lists_the_expected_types():
 
 
 def test_key_rejected_by_pydantic_has_no_fix_command():
-    """When pydantic rejects a key and not its value, the problem should have no fix command."""
+    """When pydantic rejects a map key or an unknown field name instead of a value, no kubectl patch should be
+    suggested.
+    """
     assert summary(*pydantic_problems(dict[int, int], {"it": {"a": 1}}))[::2] == ("it.a", True)
     assert summary(*pydantic_problems(int, {"it": 1, "other": 1}, extra="forbid"))[::2] == ("other", True)
 
@@ -136,7 +148,9 @@ def note(**facts: Any) -> Note:
     ],
 )
 def test_cattrs_notes_yield_the_stored_key(notes, expected):
-    """When cattrs names an attribute or an index, the problem should have that field's path in the object's spelling."""
+    """When a cattrs error names an attribute such as `max_size`, or a list index, `problems_of` should report the path
+    as it is in the object's JSON, such as `maxSize`.
+    """
     error = ValueError("invalid")
     error.__notes__ = notes
     raw = b'{"maxSize":"a","min_size":"a","all":["a"]}'

@@ -39,7 +39,9 @@ def is_fast(monkeypatch):
 
 @each_library
 def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
-    """When an object has only keys that the reader has met, it should be read without the slow path."""
+    """When `Reader` has seen all of an object's field names before, it should decode the object with its generated
+    decoder (the fast path).
+    """
     item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
     model = make(
         library,
@@ -65,19 +67,23 @@ def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
 
 
 def test_leaf_type_in_a_tuple_takes_the_fast_path(is_fast):
-    """When a fixed tuple has a leaf type, the fast path should decode it."""
+    """When a field is a `tuple[Duration, int]`, `Reader` should decode it with its generated decoder (the fast path)."""
     assert is_fast(Reader(make("attrs", it=(tuple[Duration, int], REQUIRED)), THINGS), {"it": ["1s", 1]})
 
 
 def test_fast_path_prefers_the_declared_spelling(is_fast):
-    """When objects spell a key in several ways, the first spelling should be fast, until the declared one appears."""
+    """When objects call the attribute `pod_ip` by different JSON names, the generated decoder (the fast path) should
+    handle the first name seen, `podIP`, and switch to the default name `podIp` once an object has that.
+    """
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
     assert [is_fast(reader, {key: "a"}) for key in keys] == [False, True, False, True, False, True, False]
 
 
 def test_remembered_spellings_are_bounded():
-    """When objects spell a key in endless ways, only the first few should be remembered."""
+    """When objects use many JSON names for one attribute (`pod_ip`, `pod__ip` and so on), `Reader` should remember only
+    four of the names.
+    """
     model = make("attrs", pod_ip=(str, ""))
     reader = Reader(model, THINGS)
     for n in range(1, 20):
@@ -96,13 +102,17 @@ def test_remembered_spellings_are_bounded():
     ],
 )
 def test_ignored_keys_are_bounded(library, keys, fast, is_fast):
-    """When an object has too many undeclared keys, or one that msgspec cannot name, it should stay on the slow path."""
+    """When an object has more than MAX_IGNORED_KEYS fields that the model does not declare, or a field name with a
+    quote, `Reader` should not decode it with its generated decoder (the fast path).
+    """
     reader = Reader(make(library, size=(int, 0)), THINGS)
     assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
 
 
 def test_precheck_is_regenerated_with_backoff(monkeypatch):
-    """When objects keep bringing new keys, pydantic's precheck should be regenerated ever more rarely, and else never."""
+    """When 30 objects each have a new field name, `Reader` should regenerate the msgspec decoder that runs before
+    pydantic only twice. Without new field names it should not regenerate the decoder at all.
+    """
     reader = Reader(make("pydantic", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
     for _ in range(10):
@@ -114,7 +124,7 @@ def test_precheck_is_regenerated_with_backoff(monkeypatch):
 
 
 def test_fast_path_is_generated_once(monkeypatch):
-    """When objects bring no new key, the fast path should not be generated again."""
+    """When later objects have the same field names as the first, `Reader` should not regenerate its decoder for them."""
     reader = Reader(make("attrs", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
     for _ in range(5):
@@ -123,7 +133,9 @@ def test_fast_path_is_generated_once(monkeypatch):
 
 
 def test_client_class_needs_no_learning(is_fast):
-    """When the model is a client's class, even the first object with unknown keys should take the fast path."""
+    """When the model is a Kubernetes client class such as V1Toleration, `Reader` should use its generated decoder (the
+    fast path) even for the first object with an unknown field.
+    """
     from kubernetes_asyncio.client import V1Toleration
 
     assert is_fast(Reader(V1Toleration, THINGS), {"key": "a", "newer": 1})

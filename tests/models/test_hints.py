@@ -159,7 +159,7 @@ def test_class_validator_reports_only_the_offending_field():
 
 
 def test_problems_are_limited_per_list():
-    """When an earlier field has problems, a later list should still report its own first hundred."""
+    """When two lists have 60 and 150 invalid items, `Reader` should report 160, because the limit of 100 is per list."""
     model = make("attrs", first=(list[int], REQUIRED), second=(list[int], REQUIRED))
     assert len(problems(model, {"first": ["a"] * 60, "second": ["a"] * 150})) == 160
 
@@ -242,7 +242,9 @@ def test_unbound_type_variable_uses_its_default_or_bound():
 
 
 def test_type_arguments_are_passed_down():
-    """When a generic class nests its variable in another, that should be substituted, but not in a bare generic class."""
+    """When `Outer[int]` has a field of type `Box[list[T]]`, T should be validated as int, while a `Box` without a type
+    argument should accept any value.
+    """
 
     @attrs.frozen
     class Outer(Generic[T]):
@@ -254,7 +256,9 @@ def test_type_arguments_are_passed_down():
 
 
 def test_unhashable_or_infinitely_expanding_alias_is_rejected():
-    """When an alias hides an unhashable item, or never stops growing, a TypeError should say so."""
+    """When a set's item type is an alias of a list, or a type alias expands forever (`Deep[T] = list[Deep[list[T]]]`),
+    `Reader` should raise a TypeError that says so.
+    """
     with pytest.raises(TypeError, match="must be hashable"):
         Reader(holder(set[alias("Items", list[int])]), THINGS)
     assert read(holder(set[alias("Item", int)]), {"it": [1]}).it == {1}
@@ -277,7 +281,9 @@ def pet(tag: Any, **more: Any) -> type:
 
 
 def test_tag_selects_the_class():
-    """When the classes have distinct tags, an unknown tag should be one problem that lists all tags."""
+    """When the classes of a union differ in a Literal field (`type: cat` or `type: dog`), that field should decide the
+    class, and an unknown value should be reported once, with the valid values.
+    """
     cat = pet(Literal["cat"], version=(Literal[1], 1), only_here=(Literal["a"], "a"), lives=(int, REQUIRED))
     dog = pet(Literal["dog"], version=(Literal[1], 1))
     (problem,) = problems(holder(cat | dog | int), {"it": {"type": "cow"}})
@@ -286,7 +292,9 @@ def test_tag_selects_the_class():
 
 
 def test_ambiguous_tag_selects_the_first_matching_branch():
-    """When tags overlap, or one branch is a map, the first branch that accepts the object should be used."""
+    """When two classes of a union accept the same `type` value, or the union includes a dict, `Reader` should use the
+    first member of the union that accepts the object.
+    """
     first, second = pet(Literal["a", "b"]), pet(Literal["b"])
     assert read(holder(first | second), {"it": {"type": "b"}}).it == first(type="b")
     assert read(holder(second | dict[str, str]), {"it": {"type": "c"}}).it == {"type": "c"}
@@ -328,7 +336,9 @@ def test_only_class_of_a_union_keeps_its_default_tag():
     ],
 )
 def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, expected):
-    """When a converter has no type hints, it should get whichever of the typed value and the JSON value it can use."""
+    """When an attrs converter has no type hints, it should receive either the parsed value or the JSON value, whichever
+    it can use. For example, `b64decode` on a bytes attribute gets the base64 string.
+    """
     assert read(converted(hint, converter), {"it": value}).it == expected
 
 
@@ -343,7 +353,9 @@ def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, 
     ],
 )
 def test_converter_does_not_hide_an_invalid_value(hint, converter, value):
-    """When a converter only passes an invalid value on, or cannot be tried, the field should be invalid."""
+    """When an attrs converter returns an invalid value unchanged (such as "5" for an int), or cannot convert the value,
+    the field should be reported as invalid.
+    """
     (problem,) = problems(converted(hint, converter), {"it": value})
     assert problem.path[0] == "it"
 
@@ -366,7 +378,9 @@ def test_converter_is_not_tried_without_its_instance():
 
 
 def test_bytes_converter_gets_the_string_if_it_accepts_one():
-    """When a converter to bytes also takes a string, it should get the string; for other attributes its hint applies."""
+    """When the attrs converter of a bytes attribute accepts `str | bytes`, it should receive the base64 string. Other
+    converters should receive the type that their parameter declares.
+    """
 
     def decode(data: str | bytes) -> bytes:
         return base64.b64decode(data)
@@ -383,7 +397,9 @@ def test_bytes_converter_gets_the_string_if_it_accepts_one():
 
 
 def test_attrs_type_argument_replaces_an_annotation():
-    """When attrs is given `type=` instead of an annotation, that type should apply; without either, any value."""
+    """When an attrs attribute has `type=int` instead of an annotation, it should be validated as an int. An attribute
+    with neither should accept any value.
+    """
     model = attrs.make_class("Spec", {"size": attr.ib(type=int), "free": attrs.field()})
     assert named(model, {"size": "1", "free": "1"}) == [("size", '"1"')]
 
@@ -406,21 +422,25 @@ def test_only_dataclass_fields_without_a_default_are_required():
 
 
 def test_non_null_spelling_wins_over_a_null_one():
-    """When an object has two spellings of a key and one is null, the value should be read."""
+    """When an object has both `nodeName: null` and `node_name: a`, the attribute should get the non-null value."""
     model = make("attrs", node_name=(str, "default"))
     assert read(model, {"nodeName": None, "node_name": "a"}).node_name == "a"
     assert read(model, {"nodeName": None, "node_name": None}).node_name == "default"
 
 
 def test_ambiguous_key_does_not_break_later_reads():
-    """When two attributes accept the same spelling, reading it should not break the reader for later objects."""
+    """When the JSON field `podIP` matches two attributes, `pod_ip` and `podip`, `Reader` should still read later
+    objects correctly.
+    """
     reader = Reader(make("attrs", pod_ip=(str, ""), podip=(str, "")), THINGS)
     reader.read(thing({"podIP": "a"}))
     assert reader.read(thing({"podIp": "b"})).pod_ip == "b"
 
 
 def test_type_meta_is_added_only_where_declared():
-    """When a model does not declare `kind`, or is a client's class, `kind` should not be added to a list item."""
+    """When an item of a LIST response lacks `kind`, `Reader` should not fill it in for a model that does not declare
+    `kind`, or for a generated Kubernetes client class.
+    """
     pydantic = pytest.importorskip("pydantic")
     pods = Resource.parse("pods.v1")
     keeping = pydantic.create_model("Keeping", __config__={"extra": "allow"})
@@ -452,7 +472,9 @@ def test_openapi_type_strings_are_enforced(monkeypatch):
 
 @pytest.mark.parametrize("hint", [dict[str, int], list[int]])
 def test_numeric_constraint_on_a_collection_is_rejected(hint):
-    """When a collection has a constraint for numbers, it should say where that belongs, without an internal type."""
+    """When a list or dict is annotated with a numeric constraint such as `gt=0`, the TypeError should say to move the
+    constraint to the item type, and should not mention the internally used `msgspec.Raw`.
+    """
     with pytest.raises(TypeError, match=r"does not apply to a (dict|list) .*`gt`.* move it to the type") as caught:
         Reader(holder(Annotated[hint, msgspec.Meta(gt=0)]), THINGS)
     assert "Raw" not in str(caught.value)
@@ -460,7 +482,9 @@ def test_numeric_constraint_on_a_collection_is_rejected(hint):
 
 @each_library
 def test_metadata_only_model_gets_the_real_kind(library):
-    """When an informer has only metadata, a model should get the real kind, and may not require other fields."""
+    """When `metadata_only=True` is set, a model should get the resource's kind instead of PartialObjectMetadata, and a
+    model that requires a field outside the metadata should be rejected.
+    """
     model = make(library, kind=(str, REQUIRED), metadata=(Metadata, REQUIRED), spec=(dict | None, None))
     partial = KubeObject(b'{"kind":"PartialObjectMetadata","metadata":{}}', "a", "shop")
     assert Reader(model, THINGS, metadata_only=True).read(partial).kind == "Thing"
@@ -479,7 +503,9 @@ def test_dataclass_with_attribute_map_is_read_as_a_dataclass():
 
 
 def test_none_nested_in_a_union_or_key_type_is_supported():
-    """When None is nested in a union's branch or a map's key type, it should be accepted, and make that union optional."""
+    """When a union includes an alias of `Cat | None`, the field should be optional. A dict whose key type includes None
+    should be readable too.
+    """
     maybe = alias("Maybe", pet(Literal["cat"]) | None)
     assert read(holder(maybe | pet(Literal["dog"])), {}).it is None
     assert problems(holder(maybe | pet(Literal["dog"])), {"it": {"type": "cow"}})[0].expected == "one of cat, dog"
@@ -488,7 +514,7 @@ def test_none_nested_in_a_union_or_key_type_is_supported():
 
 
 def test_new_type_is_read_as_its_base_type():
-    """When a NewType wraps a class or a leaf type, it should be read by that type's rules."""
+    """When a NewType wraps timedelta, a value such as "1m" should be parsed as it is for a plain timedelta."""
     assert read(holder(typing.NewType("Timeout", timedelta)), {"it": "1m"}).it == timedelta(minutes=1)
 
 
@@ -515,13 +541,17 @@ class Twig:
 
 
 def test_recursive_union_is_selected_by_its_tag():
-    """When a class is a branch of a union inside itself, that union should still be selected by the tag."""
+    """When a class contains a union that includes the class itself, the Literal field `type` should still decide
+    between the union's classes, so that an unknown value is reported with the valid ones.
+    """
     (problem,) = problems(Branch, {"type": "branch", "children": [{"type": "cow"}]})
     assert problem.expected == "one of branch, twig"
 
 
 def test_missing_field_with_a_converter_is_reported():
-    """When a converted attribute is absent, it should be missing, and be described by its type."""
+    """When a required int field with an attrs converter is absent, the report should say that the field is missing and
+    that an integer is expected.
+    """
     (problem,) = problems(converted(int, round), {})
     assert (problem.reason, problem.expected) == ("required and missing", "an integer")
 

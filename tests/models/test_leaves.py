@@ -66,7 +66,9 @@ def object_with(text: str) -> dict[str, object]:
 @each_library
 @each_leaf
 def test_leaf_type_is_parsed_at_every_position(library, cls, text, other):
-    """When a leaf type is a field, a list item, a map key, a tuple item or a union branch, it should be parsed there."""
+    """When a type that is stored as a string, such as Duration, is used as a field, list item, map key, tuple item or
+    union member, it should be parsed in each of those positions.
+    """
     spec = read(everywhere(library, cls), object_with(text))
     values = [spec.plain, spec.items[0], *spec.keys, spec.pair[1], spec.either]
     assert [(type(value), value) for value in values] == [(cls, cls.parse(text))] * 5
@@ -75,7 +77,9 @@ def test_leaf_type_is_parsed_at_every_position(library, cls, text, other):
 @each_library
 @pytest.mark.parametrize("field", ["plain", "items", "keys", "pair", "either"])
 def test_invalid_leaf_is_reported_at_every_position(library, field):
-    """When a string is invalid for its leaf type, the problem should name that field and give the type's reason."""
+    """When a string cannot be parsed as its declared type ("five" as a Percent) in a field, list, map key, tuple or
+    union, the report should name the field and include the parser's message.
+    """
     value = object_with("5%") | {field: object_with("five")[field]}
     (problem,) = problems(everywhere(library, Percent), value)
     assert problem.path[0] == field
@@ -84,14 +88,18 @@ def test_invalid_leaf_is_reported_at_every_position(library, field):
 
 @each_library
 def test_missing_leaf_is_described_by_its_declaration(library):
-    """When a field of a leaf type is missing, the problem should describe the type in the words of its declaration."""
+    """When a required field of the custom type Percent is missing, the report should use that type's own description,
+    "a percentage such as 25%".
+    """
     (problem,) = problems(make(library, surge=(Percent, REQUIRED)), {})
     assert (problem.expected, problem.expected_types) == ("a percentage such as 25%", ("string",))
 
 
 @each_library
 def test_map_with_leaf_keys_accepts_null_and_reports_stored_keys(library):
-    """When a map has leaf keys, null should be an empty map, and an invalid value's path should have the stored key."""
+    """When a field is a `dict[Duration, int]`, null should be read as an empty dict, and an invalid value should be
+    reported under its key as stored ("10m", not "10m0s").
+    """
     model = make(library, keys=(dict[Duration, int], REQUIRED))
     assert read(model, {"keys": None}).keys == {}
     assert named(model, {"keys": {"10m": "1"}}) == [('keys["10m"]', '"1"')]
@@ -101,7 +109,9 @@ def test_map_with_leaf_keys_accepts_null_and_reports_stored_keys(library):
 @each_leaf
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_leaf_type_is_written_at_every_position(server, library, cls, text, other, call):
-    """When values of a leaf type are changed, they should be written as strings, and a map entry should keep its key."""
+    """When values of a type such as Duration are changed in a field, list, map or tuple, they should be written as
+    strings, and an existing map key should not be reformatted.
+    """
     new = cls.parse(other)
 
     def change(spec):
@@ -123,7 +133,9 @@ async def test_string_keys_are_not_normalized(server):
 
 
 async def test_patch_can_rename_a_key_to_its_canonical_form(server):
-    """When the caller's own dict moves an entry to its canonical key, both keys should be sent as they are."""
+    """When a patch has the plain dict `{"10m0s": 2, "10m": None}` for a map with Duration keys, it should rename the
+    entry, although both keys denote the same duration.
+    """
     limits = make("pydantic", "Limits", size=(int, 0))
     spec = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
     patch = {"spec": {"windows": {"10m0s": 2, "10m": None}, "limits": limits(size=1)}}
@@ -133,7 +145,9 @@ async def test_patch_can_rename_a_key_to_its_canonical_form(server):
 
 
 def test_converter_without_hints_gets_the_json():
-    """When a converter without hints makes a map with leaf keys or a tuple of leaves, it should get the JSON value."""
+    """When a `dict[Duration, int]` or a tuple of Quantity has an attrs converter without type hints, the converter
+    should receive the unparsed JSON value.
+    """
 
     @attrs.define
     class Spec:
@@ -151,7 +165,7 @@ class Window(NamedTuple):
 
 
 def test_leaf_type_in_a_named_tuple_is_parsed():
-    """When leaf types are nested in a NamedTuple, they should be parsed too."""
+    """When a NamedTuple contains durations and quantities, they should be parsed from their strings."""
     model = make("attrs", window=(Window, REQUIRED))
     assert read(model, {"window": ["1m", {"1k": 1}]}).window == (timedelta(minutes=1), {1000: 1})
     assert read(model, {"window": [None, {}]}).window == (None, {})
@@ -167,7 +181,9 @@ def test_timedelta_keys_keep_their_format(caplog):
 
 @pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
 def test_pydantic_dataclass_stays_with_pydantic(hint, value):
-    """When a pydantic dataclass has a leaf type in a tuple or a key, pydantic should read it, but not its siblings."""
+    """When a pydantic dataclass has a Duration in a tuple or as a map key, it should be read by pydantic's rules (ISO
+    8601 for a timedelta), and the same type should still work in the enclosing attrs class.
+    """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))
     model = make("attrs", inner=(inner, REQUIRED), it=(hint, REQUIRED))

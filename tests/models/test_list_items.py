@@ -11,7 +11,9 @@ from tests.models.writing import written_back
 
 
 async def test_item_swapped_with_a_list_keeps_undeclared_fields(server):
-    """When an item swaps places with a nested list, it should keep its undeclared fields."""
+    """When an object in a list swaps places with a nested list and is written back, the object should keep the stored
+    fields that the model does not declare.
+    """
     item = make("attrs", size=(int, 0), zone=(str, ""))
     spec = make("attrs", items=(list[item | list[int]], REQUIRED))
     stored = {"items": [[1], {"size": 1, "zone": "a", "note": "kept"}]}
@@ -25,7 +27,9 @@ async def test_item_swapped_with_a_list_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("first", [[1], {"a": 1}])
 async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first):
-    """When a converter turns a stored string into another JSON type, the item should keep its undeclared fields."""
+    """When an attrs converter turns a list item's string field into a list or dict, writing the item back should keep
+    the stored fields that the model does not declare.
+    """
 
     def convert(value: Any) -> Any:
         return first if value == "auto" else value
@@ -42,7 +46,9 @@ async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first
 
 
 async def test_item_of_a_nested_list_keeps_undeclared_fields(server):
-    """When an item of a nested list changes, it should keep its undeclared fields."""
+    """When an item in a list of lists is changed and written back, it should keep the stored fields that the model does
+    not declare.
+    """
     cell = make("attrs", name=(str, ""), size=(int, 0))
     spec = make("attrs", rows=(list[list[cell]], REQUIRED))
     stored = {"rows": [[{"name": "a", "size": 1, "note": "kept"}]]}
@@ -51,12 +57,14 @@ async def test_item_of_a_nested_list_keeps_undeclared_fields(server):
 
 
 def test_swapped_items_are_paired_with_their_originals():
-    """When the first item stays and the others swap places, each should be paired with its old self."""
+    """When the list [a, b, c] becomes [a, c, b], `pair_items` should map each item's new index to its old index."""
     assert pair_items(["a", "c", "b"], ["a", "b", "c"]) == {0: 0, 1: 2, 2: 1}
 
 
 async def test_new_item_uses_the_key_spelling_of_other_items(server):
-    """When a new item has an attribute whose key is guessed, it should be spelled as in the object's other items."""
+    """When an item with the attribute `pod_ip` is appended to a list whose stored items have `podIP`, it should be
+    written with `podIP` too, instead of the default `podIp`.
+    """
 
     @attrs.define
     class Item:

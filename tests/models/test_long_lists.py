@@ -20,7 +20,9 @@ def rules(library: str, **hints: type) -> type:
 @pytest.mark.parametrize("count", [100, 101])
 @pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])
 async def test_changing_every_item_keeps_undeclared_fields(server, library, count, step):
-    """When all items are changed, in place or reversed, each should keep its own undeclared field."""
+    """When every item of a long list is changed and written back, in the same or in reverse order, each item should
+    keep its stored field that the model does not declare.
+    """
     stored = [{"host": f"h{n}", "port": 80, "weight": 1, "note": n} for n in range(count)]
 
     def change(spec):
@@ -38,12 +40,16 @@ def grid(**more: object) -> list[dict[str, object]]:
 
 
 def test_items_without_rare_values_are_paired_by_index():
-    """When no value is rare and the items stay in place, the index should still identify them."""
+    """When every item of a long list changes in place, and each field value is shared by too many items to identify
+    one, `pair_items` should match new items to old items by index.
+    """
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
 async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplog):
-    """When no value is rare and the items move, no item should get another's field, and a warning should name the loss."""
+    """When a long list is changed and reversed, and no field value identifies an item, the write should warn that
+    fields unknown to the model are lost, and never attach such a field to the wrong item.
+    """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 
     def change(spec):
@@ -62,21 +68,27 @@ async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplo
 
 
 def test_coincidental_value_does_not_pair_unrelated_items():
-    """When a changed value equals that of an unrelated item, the moved item should not be paired with that item."""
+    """When a list is reversed and renumbered, so that an item's new `order` equals the old `order` of another item,
+    `pair_items` should not mistake them for the same item.
+    """
     old = [rule | {"order": n} for n, rule in enumerate(grid())]
     new = [rule | {"order": (n + 100) % 343} for n, rule in enumerate(grid()[::-1])]
     assert all(m == 342 - n for n, m in list_items.pair_items(new, old).items())
 
 
 def test_one_rare_value_and_the_index_identify_an_item():
-    """When items stay in place and keep only one rare value, that value and the index should identify them."""
+    """When list items keep their index and their unique `host` but change every other field, `pair_items` should match
+    each item to its old version.
+    """
     old = [{"host": f"h{n}", "a": n % 2, "b": n % 2} for n in range(400)]
     new = [{"host": f"h{n}", "a": 1 - n % 2, "b": 1 - n % 2} for n in range(400)]
     assert list_items.pair_items(new, old) == {n: n for n in range(400)}
 
 
 def test_pairing_takes_linear_time(monkeypatch):
-    """When 3,000 changed items are reversed, each should be found with a constant number of comparisons."""
+    """When 3,000 list items are changed and reversed, `pair_items` should match them to their old versions with at most
+    three comparisons per item on average.
+    """
     scores = []
     score = list_items._Score
     monkeypatch.setattr(list_items, "_Score", lambda *a, **k: scores.append(None) or score(*a, **k))

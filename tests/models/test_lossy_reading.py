@@ -33,7 +33,9 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
 async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
-    """When a class reorders items that differ only in whether a field is set, each should keep its undeclared field."""
+    """When a model sorts list items that differ only in an optional field, writing the list back should keep each
+    item's stored field that the model does not declare.
+    """
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
     new = rule(limit=9, **shared)
@@ -43,7 +45,9 @@ async def test_sorted_items_differing_only_by_none_keep_their_fields(server, lib
 
 @each_call
 async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
-    """When an item's default equals the stored value of another item, neither should take the other's place."""
+    """When one list item omits `limit`, which defaults to 5, and another stores `limit: 5`, writing the list back
+    should leave both items as they were stored.
+    """
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
     spec = make("attrs", rules=(list[rule], REQUIRED))
@@ -91,8 +95,8 @@ async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
 
 
 async def test_removal_from_a_sorted_converted_list_removes_the_right_item(server):
-    """When a converter sorts strings and parses them into dicts, it should not restore a removed item from its stored
-    index.
+    """When an attrs converter sorts and parses the stored list ["b=2", "a=1"] and the caller removes the first item,
+    the write should leave only the item for b.
     """
 
     @attrs.define

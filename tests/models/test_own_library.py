@@ -62,7 +62,9 @@ def differences(one: Any, other: Any, path: Path = ()) -> Iterator[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_random_models_match_their_library_and_round_trip(library: str) -> None:
-    """When an object is read, it should equal its library's instance, and a write should change just what was changed."""
+    """When `Reader` reads an object into a randomly generated model, the result should equal what the model's own
+    library (such as pydantic) decodes, and writing it back should change only the modified fields.
+    """
     changes = 0
     for seed in range(EXAMPLES):
         rng = random.Random(f"{library} {seed}")

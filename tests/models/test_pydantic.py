@@ -92,14 +92,18 @@ def test_null_list_item_is_reported_as_invalid():
 
 
 def test_no_null_is_added_for_alias_choices_or_union_branches():
-    """When a field has several aliases, or its class is one of a union, no null should be added in its place."""
+    """When a nullable pydantic field has `AliasChoices`, or belongs to a class in a union, `Reader` should not insert
+    null for its absent JSON key, because that could change what pydantic reads.
+    """
     choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
     assert read(model(int | None, choices), {"new": 1}).it == 1
     assert read(model(Dog | dict[str, str]), {"it": {"type": "dog"}}).it == {"type": "dog"}
 
 
 def test_alias_path_tolerates_null_siblings_and_parents():
-    """When an AliasPath leads to a string, the values beside it should be left alone, and its parent may be absent."""
+    """When a field has `AliasPath("spec", "name")`, it should be read even if another field of the spec is null, and
+    get its default if the spec itself is null.
+    """
     field = pydantic.Field("default", validation_alias=pydantic.AliasPath("spec", "name"))
     assert read(model(str, field), {"spec": {"name": "a", "size": None}}).it == "a"
     assert read(model(str, field), {"spec": None}).it == "default"
@@ -108,7 +112,9 @@ def test_alias_path_tolerates_null_siblings_and_parents():
 
 
 def test_alias_with_a_quote_is_read():
-    """When an alias has a quote, the model should still be read, by the same rules."""
+    """When a pydantic field's alias contains a double quote, its value should be read, and null should give the
+    default.
+    """
     quoted = model(int, pydantic.Field(4, alias='a"b'))
     assert (read(quoted, {'a"b': 1}).it, read(quoted, {'a"b': None}).it) == (1, 4)
 
@@ -120,7 +126,9 @@ def test_null_is_absent_when_validating_by_name_only():
 
 
 def test_unknown_field_is_dropped_only_where_forbidden():
-    """When one class forbids an unknown key and another keeps it, only the first should lose it."""
+    """When a model with `extra="allow"` contains a model with `extra="forbid"`, an unknown field should be kept in the
+    outer model and ignored in the inner one.
+    """
     empty = pydantic.create_model("Empty", __config__={"extra": "forbid"})
     found = read(model(empty, extra="allow"), {"it": {"new": 1}, "new": 2})
     assert found.model_extra == {"new": 2}
@@ -161,7 +169,9 @@ def test_value_replaced_by_a_validator_is_coerced():
 
 
 def test_recursive_alias_is_read():
-    """When an alias is one of its own branches or items, it should be read without endless recursion."""
+    """When a pydantic field has the type alias `Nested = int | list[Nested]`, it should be read without endless
+    recursion.
+    """
     alias = pytest.importorskip("typing_extensions").TypeAliasType
     globals()["Nested"] = alias("Nested", "int | list[Nested]")
     assert read(model(globals()["Nested"]), {"it": [1, [2]]}).it == [1, [2]]
@@ -182,13 +192,17 @@ def test_recursive_alias_is_read():
     ],
 )
 def test_error_path_exists_in_the_object(hint, value, expected):
-    """When pydantic's location has branch names or steps that the object lacks, the path should be a real one."""
+    """When the location of a pydantic error has segments that are not in the JSON, such as the name of a union member,
+    the reported field path should omit them.
+    """
     assert named(model(hint), {"it": value}) == expected
 
 
 @pytest.mark.parametrize("error", [ValueError("no"), KeyError("bug")])
 def test_model_validator_error_quotes_only_nested_objects(error):
-    """When a validator rejects a whole class, a nested object should be quoted, but not the root object."""
+    """When a pydantic model validator raises, the report should show the rejected JSON if the model is a nested field,
+    but not if the model is the whole Kubernetes object.
+    """
 
     class Spec(pydantic.BaseModel):
         @pydantic.model_validator(mode="after")
@@ -259,7 +273,9 @@ class Plain:
     ],
 )
 def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
-    """When a pydantic dataclass relies on pydantic's features and not on ours, pydantic's exact keys should apply."""
+    """When a pydantic dataclass needs pydantic to read it, for example because of an alias, JSON field names should
+    have to match exactly. Otherwise `NAME` should also match the attribute `name`.
+    """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
 
@@ -292,7 +308,9 @@ def test_generic_dataclass_enforces_its_type_arguments():
 
 @pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
 def test_null_under_the_name_of_an_aliased_field_is_absent(setting):
-    """When a class accepts names beside aliases, null under the name should count as absent."""
+    """When a pydantic model accepts attribute names as well as aliases, null under the attribute's name should give the
+    field its default.
+    """
     assert read(model(int, pydantic.Field(4, alias="other"), **{setting: True}), {"it": None}).it == 4
 
 
@@ -308,7 +326,9 @@ def test_non_strict_alias_path_field_is_coerced():
 
 
 def test_aliased_snake_case_dataclass_is_read_by_pydantic():
-    """When a nested dataclass names its keys with aliases, its `node_name` should not keep pydantic from reading it."""
+    """When a nested pydantic dataclass has a snake_case attribute with an explicit alias, pydantic should still read
+    the outer dataclass, so that options such as `strict=False` apply.
+    """
 
     @pydantic.dataclasses.dataclass
     class Place:
@@ -335,12 +355,14 @@ def test_single_choice_union_reports_the_full_path():
 
 
 def test_alias_that_is_its_own_branch_is_read():
-    """When a pydantic field has an alias that lists itself as a branch, the model should still be read."""
+    """When a pydantic field's type alias is a union that includes the alias itself, the model should still be read."""
     assert read(make("pydantic", size=(Loop, REQUIRED)), {"size": 1}).size == 1
 
 
 def test_absent_field_below_a_wrap_validator_is_none():
-    """When a validator hides errors, an absent field that accepts None should still be None, and cause no error."""
+    """When a nested model has a WrapValidator that swallows errors, its absent `int | None` field should be read as
+    None, instead of causing an error that discards the nested model.
+    """
 
     def or_none(value, handler):
         try:
@@ -364,13 +386,15 @@ def test_optional_typed_dict_keys_stay_absent():
 
 
 def test_class_validated_by_a_function_has_no_fields():
-    """When the custom schema of a class has a function in place of its fields, the class should have no attributes."""
+    """When a model's core schema is a plain validator function, `pydantic_schemas.fields` should yield no fields."""
     schema = core_schema.model_schema(make("pydantic"), core_schema.no_info_plain_validator_function(dict))
     assert [*pydantic_schemas.fields(schema, {})] == []
 
 
 def test_after_validator_does_not_suppress_the_typo_warning(caplog):
-    """When a validator runs only after the fields were read, it cannot rename keys, so a typo should get its warning."""
+    """When a model with an AfterValidator declares `refersh` and the object has `refresh`, `Reader` should still warn
+    of the typo, because such a validator cannot rename fields.
+    """
     spec = Annotated[make("pydantic", "Spec", refersh=(str, "")), pydantic.AfterValidator(lambda value: value)]
     read(make("pydantic", spec=(spec, REQUIRED)), {"spec": {"refresh": "1h"}})
     (text,) = warnings(caplog)

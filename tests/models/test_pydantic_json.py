@@ -39,7 +39,9 @@ async def test_unset_defaults_in_an_any_field_are_not_written(server):
 
 
 async def test_new_nested_instance_omits_unset_none(server):
-    """When a pydantic instance is a new part of the object, the patch should have its defaults but no unset None."""
+    """When a patch adds a pydantic instance as a new field, it should include the instance's defaults, except for
+    fields that default to None and were never set.
+    """
     part = make("pydantic", size=(int, 3), zone=(str | None, None))
     site = make("attrs", spec=(dict[str, Any], REQUIRED))
     await reconciled(server, site, {}, written_spec({"part": part()}))
@@ -69,7 +71,9 @@ async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
 
 
 async def test_secret_bytes_outside_a_model_need_a_serializer(server):
-    """When a class that no informer reads has `SecretBytes`, only a serializer of its own should reveal the secret."""
+    """When a pydantic class that is not an informer's model has `SecretBytes`, writing it should raise TypeError unless
+    the field has a serializer that returns the real value.
+    """
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
     with pytest.raises(TypeError, match="serializes a secret as asterisks"):
         await once(server, written_spec(make("pydantic", key=(pydantic.SecretBytes, REQUIRED))(key=b"abc")))
@@ -133,7 +137,9 @@ async def test_replacing_an_instance_with_its_dump_changes_nothing(server):
     ],
 )
 async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
-    """When a value that is not a secret has ten asterisks, it should be written, and so should a secret beside it."""
+    """When an ordinary value contains ten asterisks, which is how pydantic masks secrets, it should still be written,
+    as should the real value of a `SecretStr` in the same model.
+    """
     stored = {"value": value, "password": "secret"}
     spec = make("pydantic", value=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))(**stored)
     site = await reconciled(server, make("attrs", spec=(dict, REQUIRED)), {}, written_spec(spec))

@@ -43,7 +43,9 @@ def read_all(model: type, *objects: Any) -> Reader:
 
 @each_kind
 def test_typo_in_an_optional_attribute_warns_once(library, caplog):
-    """When objects have `refresh` and the model has `refersh`, one warning should name both, and no value."""
+    """When objects have `refresh` and the model has `refersh`, one warning should give both names, but not the field's
+    value.
+    """
     model = spec_class(library, refersh=(Duration, Duration(minutes=10)))
     read_all(model, {"size": 1}, {})
     assert warnings(caplog) == []
@@ -100,7 +102,9 @@ def test_related_field_names_are_not_typos(library, attribute, key, caplog):
 
 @each_kind
 def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog):
-    """When this or an earlier object has the declared key, a similar key should be taken for another field."""
+    """When the model declares `header` and some object has had that field, a similar field such as `leader` should
+    cause no typo warning.
+    """
     model = spec_class(library, header=(str, ""))
     read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
     read_all(model, {"header": "a", "other": 1}, {"leader": "b"})
@@ -110,14 +114,18 @@ def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
 def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
-    """When only the fast path has read the declared key, that should count as having seen it."""
+    """When the generated decoder (the fast path) has read an object with the declared field `header`, a later object
+    with `leader` should cause no typo warning.
+    """
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
 
 
 @pytest.mark.parametrize("mode", ["before", "wrap"])
 def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
-    """When a model validator may rename keys, it should warn only about a key that differs in letter case."""
+    """When a pydantic model has a "before" or "wrap" validator, which may rename fields, `Reader` should warn of a
+    possible typo only if a field name differs in letter case alone.
+    """
     pydantic = pytest.importorskip("pydantic")
 
     class Spec(pydantic.BaseModel):
@@ -165,7 +173,9 @@ async def test_typo_in_a_required_attribute_offers_no_fix_command(server, librar
     ],
 )
 def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
-    """When a required field is missing, it should name an undeclared key that differs by one typo."""
+    """When a required field such as `replica` is missing and the object has `replicas`, the report should mention that
+    similar name and suggest no kubectl patch.
+    """
     (problem,) = problems(spec_class(library, **{attribute: (int, REQUIRED)}), {key: 1})
     assert problem.reason == "required and missing" + f"; the object has the similar key {key!r}" * is_named
     assert bool(problem.no_command) == is_named
@@ -182,7 +192,9 @@ def test_similar_key_is_not_suggested_if_declared_or_for_null(library):
 
 @each_kind
 def test_typo_in_one_object_keeps_its_fix_command(library):
-    """When other objects have the required key, the object with the typo should keep its fix command."""
+    """When one object has `domian` while another has the required `domain`, a kubectl patch should still be suggested,
+    because the typo is in the object and not in the model.
+    """
     reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
     with pytest.raises(UnfitError) as caught:
         reader.read(thing({"domian": "a"}))
@@ -191,7 +203,9 @@ def test_typo_in_one_object_keeps_its_fix_command(library):
 
 
 def test_typo_in_a_union_tag_names_the_similar_key():
-    """When the classes of a union misspell their tag, the problem should name the object's key."""
+    """When the classes of a union misspell their discriminator field as `tpye`, the report should say that the object
+    has `type`.
+    """
     cat, dog = (make("attrs", tpye=(Literal[tag], REQUIRED)) for tag in ("cat", "dog"))
     (problem,) = problems(make("attrs", pet=(cat | dog, REQUIRED)), {"pet": {"type": "cat"}})
     assert "the similar key 'type'" in problem.reason
@@ -203,7 +217,9 @@ def test_typo_in_a_union_tag_names_the_similar_key():
 
 @derived_keys
 def test_hyphens_are_read(library, caplog):
-    """When an attribute has no explicit key, it should match `monitor-delay`, but not a flag such as `--verbose`."""
+    """When attributes declare no JSON name, `monitor_delay` should match the field `monitor-delay`, but `verbose`
+    should not match `--verbose`.
+    """
     model = make(library, monitor_delay=(int, 0), verbose=(bool, False))
     assert read(model, {"monitor-delay": 5, "--verbose": True}) == model(monitor_delay=5)
     assert named(model, {"monitor-delay": "5"}) == [("monitor-delay", '"5"')]
@@ -213,7 +229,9 @@ def test_hyphens_are_read(library, caplog):
 @derived_keys
 @pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
 async def test_key_without_hyphens_takes_precedence(server, library, key):
-    """When an object also has a spelling without hyphens, that one should be read and written, as it always was."""
+    """When an object has both `monitor-delay` and a form without hyphens, such as `monitorDelay`, the form without
+    hyphens should be read and written.
+    """
     model = make(library, monitor_delay=(int, 0))
     reader = read_all(model, {"monitor-delay": 1})
     assert reader.read(thing({"monitor-delay": "ignored", key: 2})).monitor_delay == 2
@@ -238,7 +256,9 @@ async def test_hyphens_are_written_back(server, library, call):
 
 @derived_keys
 async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
-    """When the reconciled object has a key with hyphens, a new child should still get camelCase, with a warning."""
+    """When a class was read from `log-level` in the reconciled object and is then applied in a new ConfigMap, it should
+    be written as `logLevel`, with a warning.
+    """
     settings = make(library, "Settings", log_level=(str, "info"))
     child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
     model = make(library, spec=(settings, REQUIRED))
@@ -249,7 +269,9 @@ async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
 
 @pytest.mark.parametrize(("keys", "written"), [(["pod-ip"], "podIp"), (["pod-ip", "podIP"], "podIP")])
 async def test_hyphens_do_not_spread_from_another_resource(server, keys, written):
-    """When objects of another resource have a key with hyphens, it should have no effect on the key that is guessed."""
+    """When cached ConfigMaps store the attribute `pod_ip` as `pod-ip`, a patch of another resource with the same class
+    should not use the hyphenated name.
+    """
     data = make("attrs", "Data", pod_ip=(str, ""))
     for n, key in enumerate(keys):
         server.create(CONFIG_MAPS, {"metadata": {"name": f"c{n}", "namespace": "shop"}, "data": {key: "a"}})
@@ -260,7 +282,7 @@ async def test_hyphens_do_not_spread_from_another_resource(server, keys, written
 
 
 async def test_new_item_prefers_the_key_without_hyphens(server):
-    """When the items of an object have a key with and without hyphens, a new item should get the one without."""
+    """When one stored list item has `podIP` and another has `pod-ip`, an appended item should be written with `podIP`."""
     probe = make("attrs", "Probe", pod_ip=(str, ""))
     spec = make("attrs", probes=(list[probe], REQUIRED))
     probes = [{"podIP": "a"}, {"pod-ip": "b"}]
@@ -270,7 +292,9 @@ async def test_new_item_prefers_the_key_without_hyphens(server):
 
 @derived_keys
 async def test_write_only_class_leaves_hyphenated_keys_alone(server, library):
-    """When a class is only written, it should neither overwrite nor remove a stored key with hyphens."""
+    """When a patch uses a class that no informer reads, its attribute `log_level` should be written as `logLevel`, and
+    stored fields such as `log-level` should stay unchanged.
+    """
     settings = make(library, "Settings", log_level=(str, "info"), log_file=(str | None, None))
     theirs = {"log-level": "debug", "log-file": "a.log"}
     stored = await reconciled(server, make("attrs"), theirs, lambda _, context: context.patch({"spec": settings()}))
@@ -278,7 +302,9 @@ async def test_write_only_class_leaves_hyphenated_keys_alone(server, library):
 
 
 async def test_key_claimed_by_another_attribute_is_not_matched(server):
-    """When another attribute names the key with hyphens, the attribute without a key should neither read nor write it."""
+    """When one attribute declares the JSON name `monitor-delay`, another attribute called `monitor_delay` should
+    neither read nor write that field.
+    """
 
     @attrs.define
     class Spec:
@@ -297,7 +323,9 @@ async def test_key_claimed_by_another_attribute_is_not_matched(server):
 
 @pytest.mark.parametrize("library", ["msgspec", "pydantic", "TypedDict"])
 def test_class_with_exact_keys_warns_of_a_hyphenated_key(library, caplog):
-    """When a class reads only its own keys, a key with hyphens should stay unread and get one warning with the fix."""
+    """When a msgspec, pydantic or TypedDict class has `monitor_delay` and objects have `monitor-delay`, `Reader` should
+    ignore the field and warn once that the class must declare that name.
+    """
     read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
     (text,) = warnings(caplog)
     assert "but an object has 'monitor-delay', whose value is lost. To fix it, name that key" in text
@@ -310,7 +338,9 @@ def test_typo_in_a_later_pydantic_attribute_warns(caplog):
 
 
 def test_fast_path_records_the_spelling_for_writes():
-    """When a later object is the first to have an optional key, a write should know that spelling and not guess."""
+    """When the optional field `maxReplicas` first appears in the third object, `Reader` should still record that JSON
+    name for later writes.
+    """
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)
     for value in ({}, {}, {"maxReplicas": 1}):
@@ -319,7 +349,9 @@ def test_fast_path_records_the_spelling_for_writes():
 
 
 async def test_each_item_keeps_its_own_key_spelling(server):
-    """When the items of a list spell one key in two ways, each should keep its own spelling."""
+    """When one list item stores a field as `podIP` and another as `podIp`, each should be written back with its own
+    name.
+    """
     item = make("attrs", name=(str, ""), pod_ip=(str, ""))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]}
 
@@ -333,7 +365,9 @@ async def test_each_item_keeps_its_own_key_spelling(server):
 
 @pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
 async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, default):
-    """When the reconciled object has null for a list or map with a default, a child should still get its spelling."""
+    """When data that the reconciled object stores as `MaxReplicas` is applied to a ConfigMap, it should keep that name,
+    even if a neighbouring list or map field with a default is null.
+    """
     data = make("attrs", max_replicas=(str, ""))
     spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))
 
@@ -349,7 +383,9 @@ async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, de
 
 @derived_keys
 def test_a_missing_field_has_the_spelling_of_other_objects(library):
-    """When a required field is missing, it should be reported under the key that other objects use."""
+    """When the required attribute `base_url` is missing and earlier objects had `baseURL`, it should be reported as
+    `baseURL`.
+    """
     reader = Reader(make(library, base_url=(str, REQUIRED)), THINGS)
     reader.read(thing({"baseURL": "a"}))
     with pytest.raises(UnfitError) as caught:

@@ -38,13 +38,17 @@ def test_wrapped_not_required_key_is_optional(library):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 def test_wrapped_required_key_is_not_enforced(library):
-    """When Required is wrapped in a class with total=False, an object without the key should be served, as in 0.3."""
+    """When a TypedDict with `total=False` has a key of type `Annotated[Required[...], ...]`, an object without that key
+    should still be valid, as in release 0.3.
+    """
     model = make(library, spec=(Partial, REQUIRED))
     assert read(model, {"spec": {"direct": "a"}}).spec == {"direct": "a"}
     assert named(model, {"spec": {"annotated": 5}}) == [("spec.direct", ""), ("spec.annotated", "5")]
 
 
 def test_pydantic_enforces_a_wrapped_required_key():
-    """When pydantic reads the TypedDict, it should enforce a wrapped Required too."""
+    """When a TypedDict inside a pydantic model has a key of type `Annotated[Required[...], ...]`, an object without
+    that key should be invalid.
+    """
     model = make("pydantic", spec=(Partial, REQUIRED))
     assert named(model, {"spec": {}}) == [("spec.direct", ""), ("spec.annotated", "")]

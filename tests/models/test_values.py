@@ -108,7 +108,9 @@ def test_quantity_arithmetic_keeps_type_and_notation() -> None:
 
 
 def test_wrong_argument_type_raises_type_error() -> None:
-    """When a string is passed for a number or the reverse, it should raise TypeError."""
+    """When `Duration()` gets a string, or `Duration.parse` or `Quantity.parse` gets a number, it should raise
+    TypeError.
+    """
     with pytest.raises(TypeError, match=r"Duration\.parse\('10m'\)"):
         Duration("10m")
     for cls in (Duration, Quantity):
@@ -143,7 +145,9 @@ def test_models_accept_the_same_values_as_checks(library: str) -> None:
 
 
 def test_value_types_work_in_pydantic_without_an_informer() -> None:
-    """When pydantic is used without an informer, it should make, write and describe the three types."""
+    """When a pydantic model with Metadata, Duration and Quantity fields is used without an informer, it should
+    validate, serialize and produce a JSON schema.
+    """
     model = make("pydantic", metadata=(Metadata, REQUIRED), wait=(Duration, REQUIRED), size=(Quantity, REQUIRED))
     made = model(metadata={"name": "a"}, wait=timedelta(minutes=90), size="1024Mi")
     written = json.loads(made.model_dump_json())

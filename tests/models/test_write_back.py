@@ -58,7 +58,9 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
 async def test_write_only_item_sends_none_unless_it_is_unset(server, library, stored):
-    """When no model reads an item's class, its None should be sent, unless pydantic knows that it is unset."""
+    """When a patch has a list item of a class that no informer reads, a field that defaults to None should be sent as
+    null for an attrs class, but omitted for a pydantic class.
+    """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
 
@@ -78,7 +80,9 @@ async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
 
 
 async def test_explicitly_assigned_default_is_written(server):
-    """When a pydantic field that the object lacks is assigned its default, it should be written, but not a None."""
+    """When the caller assigns a pydantic field its default value and the stored object lacks that field, the patch
+    should write the value, unless it is None.
+    """
     inner = make("pydantic", size=(int, 3), zone=(str | None, None))
     spec = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
 
@@ -94,7 +98,9 @@ async def test_explicitly_assigned_default_is_written(server):
 
 
 async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
-    """When the patched object is in no cache, unset pydantic defaults should not overwrite what it may have."""
+    """When `patch_object` sends a pydantic instance to an object that is not cached, the defaults of unset fields
+    should not overwrite the stored values.
+    """
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "kept"}})
     data = make("pydantic", a=(str, "default"), b=(str, ""))
     body = {"data": data(b="new")}
@@ -104,7 +110,9 @@ async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 async def test_none_beside_nested_metadata_removes_the_field(server, library):
-    """When a nested instance has its own `metadata`, a None beside it should remove the field like any other None."""
+    """When the spec's class has its own `metadata` attribute, as a whole object does, None in another attribute should
+    still remove that field in a patch.
+    """
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
     found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
     assert found["spec"] == {}
@@ -146,7 +154,9 @@ class AliasMeta:
 
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
-    """When new metadata is patched, an empty default should remove nothing, but a None in place of one should."""
+    """When a patch has a newly built metadata instance, its empty default for `finalizers` should leave the stored
+    finalizers alone, while an explicit `labels=None` should remove the labels.
+    """
 
     async def act(_, context):
         await context.patch({"metadata": {"finalizers": ["a.test/f"], "labels": {"a": "b"}}})
@@ -157,7 +167,9 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
 
 
 async def test_switching_union_class_writes_its_defaults(server):
-    """When a field gets an instance of another class, a value that both classes have by default should be written."""
+    """When a union field is changed to an instance of another class, the patch should include the new class's default
+    `depth: 1`, although the old class had the same default.
+    """
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
     found = await written_back(server, spec, {"source": {"url": "u"}}, setting(source=bucket(bucket="b")))
@@ -178,14 +190,18 @@ async def test_new_value_for_an_absent_field_is_written(server, library):
     [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
 )
 async def test_only_a_micro_time_is_padded(server, stored, expected):
-    """When the stored timestamp is not a MicroTime, or the new value is None, it should not add microseconds."""
+    """When a stored timestamp without microseconds is changed, the new value should not be padded with microseconds.
+    Setting a MicroTime to None should remove it.
+    """
     spec = make("attrs", at=(datetime | None, None))
     new = datetime(2031, 1, 1, tzinfo=UTC) if expected else None
     assert (await written_back(server, spec, {"at": stored}, setting(at=new))).get("at") == expected
 
 
 async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
-    """When a plain dict is patched beside an instance, its strings should be sent exactly as they are."""
+    """When a patch mixes a model instance and a plain dict, a timestamp string in the dict should be sent unchanged,
+    even if the stored value is a MicroTime.
+    """
     body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
     model = with_spec(dict, metadata=(Metadata, REQUIRED))
     found = await reconciled(server, model, {"at": "2030-01-02T03:04:05.000001Z"}, lambda _, c: c.patch(body))
@@ -193,7 +209,7 @@ async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
 
 
 async def test_key_stored_as_null_keeps_its_spelling(server):
-    """When an item has null under the usual key, a new value should go there, whatever other items call the field."""
+    """When a list item has `podIp: null`, a new value should be written to `podIp`, even if other items use `podIP`."""
     item = make("attrs", name=(str, ""), pod_ip=(str | None, None))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": None}]}
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -224,7 +240,9 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
     ],
 )
 async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
-    """When list items have no identifying key, each should keep the undeclared field of the old item that it resembles."""
+    """When changed list items have no identifying field such as `name`, each should inherit the fields unknown to the
+    model from the stored item that it most resembles, or none if that is ambiguous.
+    """
     stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
     items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
     found = await written_back(
@@ -234,8 +252,8 @@ async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
 
 
 async def test_nested_list_is_paired_by_index(server):
-    """When a list mixes objects, lists and scalars, it should pair a nested list only with a stored list at the same
-    index.
+    """When a list of objects, lists and scalars is written back, a nested list should inherit fields unknown to the
+    model only from a stored list at the same index.
     """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
@@ -251,7 +269,9 @@ def converting(hint: Any, converter: Any) -> type:
 
 
 async def test_filtered_list_keeps_undeclared_fields(server):
-    """When a converter drops and adds items, the remaining ones should keep their undeclared fields."""
+    """When an attrs converter drops and adds list items, writing the list back should keep the remaining items' stored
+    fields that the model does not declare.
+    """
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
     found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "b", 9))
@@ -259,7 +279,9 @@ async def test_filtered_list_keeps_undeclared_fields(server):
 
 
 async def test_fully_reformatted_items_are_paired_by_order(server):
-    """When the model reformats every value, including the name, the items should still be paired by their order."""
+    """When the model reformats every value of the list items ("60s" becomes "1m0s"), a write should match them to the
+    stored items by order, and keep their stored format and unknown fields.
+    """
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
     stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -268,14 +290,18 @@ async def test_fully_reformatted_items_are_paired_by_order(server):
 
 
 async def test_sorted_scalars_are_not_restored_by_index(server):
-    """When a class sorts and reformats scalars, no value should be replaced by the stored value at its index."""
+    """When a model sorts the stored durations ["120s", "60s"] and the caller removes the last, the write should store
+    ["1m0s"], and not the "120s" that was at that index.
+    """
     spec = converting(list[Duration], sorted)
     found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
     assert found["items"] == ["1m0s"]
 
 
 async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
-    """When an item is replaced, the warning should name nested undeclared fields, but removing one should be silent."""
+    """When a patch replaces a list item that has a nested field unknown to the model, a warning should name the lost
+    field. Only removing an item should cause no warning.
+    """
     inner = make("attrs", size=(int, 0))
     item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -291,7 +317,9 @@ async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
 
 
 async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
-    """When only an item of the reconciled object shows a key's spelling, a new item should get it, wherever that is."""
+    """When one list in the reconciled object stores the attribute `pod_ip` as `podIP`, a new item of the same class in
+    another list should be written with `podIP` too.
+    """
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
     spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
     stored = {"byZone": {"a": [{"podIP": "1"}]}}
@@ -304,7 +332,9 @@ async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
 
 @each_call
 async def test_pydantic_writes_to_the_alias_that_was_read(server, call):
-    """When a field was read from its second alias, a change should be written there, after a field that is left out."""
+    """When a pydantic field has `AliasChoices` and was read from the alias `old`, a change should be written to `old`,
+    even if an earlier field has `exclude=True`.
+    """
 
     class Spec(pydantic.BaseModel):
         hidden: int = pydantic.Field(0, exclude=True)
@@ -327,7 +357,9 @@ async def test_serialization_alias_and_alias_path_set_the_written_key(server):
 
 
 async def test_unset_fields_of_nested_instances_are_not_written(server):
-    """When instances are in a map, under `Any`, or have a factory, their unset defaults should not be written."""
+    """When a patch has pydantic instances inside a dict or an `Any` field, their unset fields should not overwrite
+    stored values, even if they have a default factory.
+    """
 
     class Inner(pydantic.BaseModel):
         size: int = 0
@@ -366,7 +398,9 @@ def serialized(hint: Any, function: Any) -> Any:
     ],
 )
 async def test_pydantic_format_is_kept_and_warns_if_go_cannot_parse_it(server, caplog, hint, value, stored, warning):
-    """When pydantic formats a value, that should be stored, with a warning only if Go could not parse it."""
+    """When pydantic serializes a value, its output should be stored unchanged, with a warning for a built-in format
+    that Go cannot parse, such as "PT1M" for a timedelta.
+    """
     spec = pydantic.create_model("Spec", it=(hint, ...), mask=(str, ...))(it=value, mask="**********")
     assert (await patched_without_a_model(server, spec))["it"] == stored
     assert [warning in record.getMessage() for record in caplog.records if record.levelname == "WARNING"] == [
@@ -414,7 +448,9 @@ async def test_true_in_place_of_one_is_a_change(server):
 
 
 async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
-    """When an item is replaced by a dict with another name, there should be no warning about its undeclared fields."""
+    """When a list item is replaced by a plain dict with another `name`, the write should not warn about losing the old
+    item's fields that the model does not declare.
+    """
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -425,7 +461,9 @@ async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a name is empty or a number, items should be recognized by their other values, even if the name changes."""
+    """When a list has an item whose `name` is empty or a number, a write should match items to the stored ones by their
+    other fields, so that a renamed item keeps fields unknown to the model.
+    """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -461,7 +499,9 @@ async def test_none_in_place_of_another_default_removes_the_field(server):
 
 
 async def test_default_none_entry_in_a_map_is_not_written(server):
-    """When a list item's map has a default entry of None that the object lacks, the entry should not be written."""
+    """When an attrs converter adds `cpu: None` to a map in a list item, writing the item back should not store that
+    entry.
+    """
 
     @attrs.define
     class Item:
