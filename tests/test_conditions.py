@@ -145,7 +145,9 @@ def representations(whole):
 
 @pytest.mark.parametrize("case", CASES)
 def test_condition_returns_its_verdict_or_raises_on_failure(case) -> None:
-    """When a condition is given a state, it should return whether that state is reached, or raise if it never will be."""
+    """When a predicate such as `pod_ready` or `job_succeeded` is given an object, it should return whether the object
+    has reached that state, or raise WaitError if the object has failed.
+    """
     met, whole, expected = CASES[case]
     for obj in representations(whole):
         if isinstance(expected, bool):
@@ -162,7 +164,9 @@ def test_condition_returns_its_verdict_or_raises_on_failure(case) -> None:
     [(1, None, False), (2, None, True), (2, 1, False), (1, 2, True), (None, None, True), ("1a2b", None, True)],
 )
 def test_observed_generation_of_the_condition_takes_precedence(of_status, of_condition, expected) -> None:
-    """When a condition has its own observedGeneration, that should take precedence over the status's, as in kubectl."""
+    """When a status condition has its own `observedGeneration`, that value should be used instead of
+    `status.observedGeneration`, as in kubectl.
+    """
     ready = condition("Ready") | ({"observedGeneration": of_condition} if of_condition else {})
     widget = made("Widget", {}, {"observedGeneration": of_status, "conditions": [ready]})
     assert has_condition("Ready")(widget) is expected
@@ -179,7 +183,9 @@ def test_observed_generation_of_the_condition_takes_precedence(of_status, of_con
     ids=lambda value: repr(value)[:20],
 )
 def test_string_generation_counts_unless_it_is_a_hash(observed, expected) -> None:
-    """When observedGeneration is a string, it should count if it is a generation, and be ignored if it is a hash."""
+    """When `observedGeneration` is a string, `has_condition` should compare a number such as "9" with
+    `metadata.generation`, but ignore a hash such as "5d8f7c9b4".
+    """
     of_status = {"observedGeneration": observed, "conditions": [condition("Ready")]}
     of_condition = {"conditions": [condition("Ready", observedGeneration=observed)]}
     for status in (of_status, of_condition):
@@ -189,7 +195,9 @@ def test_string_generation_counts_unless_it_is_a_hash(observed, expected) -> Non
 @pytest.mark.parametrize("ignored", [None, "5d8f7c9b4", "7565448966"])
 @pytest.mark.parametrize(("of_status", "expected"), [(9, False), ("9", False), (10, True)])
 def test_unusable_generation_falls_back_to_that_of_the_status(ignored, of_status, expected) -> None:
-    """When a condition's observedGeneration is ignored, that of the status should count, as it does in kubectl."""
+    """When a condition's `observedGeneration` is null or a hash such as "5d8f7c9b4", `has_condition` should use
+    `status.observedGeneration` instead, as kubectl does.
+    """
     status = {"observedGeneration": of_status, "conditions": [condition("Ready", observedGeneration=ignored)]}
     assert has_condition("Ready")(made("Rollout", {}, status, {"generation": 10})) is expected
 
@@ -203,12 +211,14 @@ def test_failed_pod_error_names_the_container_and_exit_code() -> None:
 
 @pytest.mark.parametrize("met", [job_succeeded, pod_ready, pod_succeeded, rolled_out, has_condition("Ready")])
 def test_missing_object_does_not_meet_a_condition(met) -> None:
-    """When a lister or `wait_until` passes None for a missing object, it should return False."""
+    """When a predicate such as `pod_ready` is given None, which stands for a missing object, it should return False."""
     assert met(None) is False
 
 
 def test_wrong_kind_or_argument_raises() -> None:
-    """When an object or an argument could never give the right answer, it should raise instead of returning False."""
+    """When a predicate is misused, as in `pod_ready(deployment)` or `has_condition("Ready=False")`, it should raise
+    instead of returning False.
+    """
     with pytest.raises(TypeError, match="for a Pod, not a 'Deployment'"):
         pod_ready(deployment())
     with pytest.raises(TypeError, match="for a Job, not a 'Pod'"):
@@ -222,7 +232,7 @@ def test_wrong_kind_or_argument_raises() -> None:
 
 
 def test_failed_workload_points_to_its_pods() -> None:
-    """When a Job or a rollout has failed, it should name the failed indexes and the command that shows the pods."""
+    """When a Job or a rollout has failed, the error should name the failed indexes and the command that shows the pods."""
     spec = {**WORKLOAD, "selector": {"matchLabels": {"app": "web"}}}
     with pytest.raises(WaitError, match=r"failed indexes are 1,3-5; .*`kubectl describe pods -n shop -l app=web`"):
         job_succeeded(made("Job", spec, {**FAILED, "failedIndexes": "1,3-5"}))
@@ -231,6 +241,8 @@ def test_failed_workload_points_to_its_pods() -> None:
 
 
 def test_watch_event_in_place_of_an_object_raises() -> None:
-    """When it is given a watch event instead of the object, it should raise instead of returning False forever."""
+    """When a predicate such as `pod_ready` is given a watch event instead of the event's object, it should raise
+    instead of returning False forever.
+    """
     with pytest.raises(TypeError, match="watch event"):
         job_succeeded({"type": "MODIFIED", "object": job(COMPLETE)})

@@ -25,7 +25,7 @@ def pinned(file: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("requirement", [*REQUIRED, *GROUPS, *PYPROJECT["build-system"]["requires"]])
 def test_pinned_version_satisfies_each_requirement(requirement: str) -> None:
-    """When pyproject.toml asks for a package, the tested version should be written down and be allowed."""
+    """When pyproject.toml requires a package, constraints.txt should pin a version that satisfies the requirement."""
     wanted = Requirement(requirement)
     assert pinned("constraints.txt")[wanted.name.lower()] in wanted.specifier, "run nox -s constraints"
 

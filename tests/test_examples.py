@@ -45,7 +45,9 @@ def examples(program: Path, *arguments: str) -> str:
 
 @pytest.mark.long
 def test_other_modules_do_not_change_examples(tmp_path: Path) -> None:
-    """When another module of the project is imported or edited, a property test should take the same examples as before."""
+    """When an unrelated module with its own constants is imported, Hypothesis should still generate the same examples
+    for a property test.
+    """
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)
     (tmp_path / "of_somebody_else.py").write_text(f"NUMBERS = {list(range(1_000_003, 1_009_999, 77))}")

@@ -58,7 +58,9 @@ def test_degraded_mode_page_quotes_the_readmes_log_line() -> None:
 
 
 def test_commands_are_single_lines_and_match_ci() -> None:
-    """When somebody copies the two commands, each should be one line, and the second should be what CI runs."""
+    """When the README gives the shell commands for the demo and for the tests, each should be one line, and CI should
+    run the same test command.
+    """
     demo, tests = blocks("sh")
     assert demo.rstrip("\n").endswith(".venv/bin/python -m informer demo")
     for command in (demo, tests):

@@ -19,7 +19,9 @@ def mypy(*arguments: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.types
 @pytest.mark.real_time
 def test_mypy_reports_exactly_the_marked_mistakes(tmp_path: Path) -> None:
-    """When the ignores are taken away, mypy should report an error on every line that had one, and on no other."""
+    """When the `type: ignore` comments are removed from tests/typing/refused.py, mypy should report errors on exactly
+    those lines.
+    """
     text = (ROOT / "tests/typing/refused.py").read_text()
     expected = [number for number, line in enumerate(text.splitlines(), 1) if "type: ignore[" in line]
     bare = tmp_path / "bare.py"

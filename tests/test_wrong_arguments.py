@@ -81,6 +81,8 @@ async def test_malformed_field_of_a_body_is_named_without_its_value(field):
 
 
 def test_class_with_unhashable_instances_is_a_valid_throttle_key():
-    """When a key is a class whose instances are unhashable, it should accept it, because the class itself is hashable."""
+    """When `EvictionThrottle.acquire` is given the class `dict` as the key to throttle on, it should accept the key,
+    because the class is hashable even though its instances are not.
+    """
     with eviction.EvictionThrottle().acquire(dict) as permit:
         assert permit.key is dict

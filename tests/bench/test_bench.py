@@ -43,7 +43,8 @@ def server() -> Iterator[runs.Server]:
 @pytest.mark.long
 @pytest.mark.parametrize("row", IN_PYTHON.values(), ids=IN_PYTHON)
 def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Server, capsys: pytest.CaptureFixture[str]):
-    """When a row is measured over a few objects, it should give costs per object and per event.
+    """When a benchmark case (a `Row`) that needs only Python runs with 30 objects, it should report CPU time per listed
+    object and per watch event.
 
     Without the process of its own that `bench` gives it, which the figures need and the test does not.
     """
@@ -63,7 +64,9 @@ def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Serve
 
 @pytest.mark.long
 def test_benchmark_subprocess_returns_its_figures(server: runs.Server):
-    """When a benchmark runs in a subprocess, it should return the figures for the sync and for each event rate."""
+    """When a benchmark runs in a subprocess, it should return measurements for the initial sync and for each rate of
+    watch events.
+    """
     figures = runs.measure(TABLE[1], server, 30, [[500, 10], [2000, 40]])
     assert set(figures) == {"objects", "500", "2000"}
     assert 0 < figures["2000"]["median_ms"] <= figures["2000"]["p99_ms"]
@@ -72,7 +75,9 @@ def test_benchmark_subprocess_returns_its_figures(server: runs.Server):
 @pytest.mark.long
 @pytest.mark.parametrize("row", [busy(IN_THREAD[0]), *IN_THREAD[1:]], ids=lambda row: row.spec["way"])
 def test_threaded_caches_report_sync_memory_and_latency(row: Row, server: runs.Server):
-    """When a cache in a thread is measured, it should report its sync, its adds, its memory and its latency."""
+    """When an informer that runs in a background thread is benchmarked, the result should include the time to sync, the
+    time to deliver all add events, the process's memory and the event latency.
+    """
     pytest.importorskip("kubernetes.informer")
     figures = runs.measure(row, server, 30, [[500, 10]])
     assert min(figures["objects"][key] for key in ("sync_seconds", "added_seconds", "process_megabytes")) > 0
@@ -115,7 +120,9 @@ def wire(server: runs.Server) -> Iterator[Wire]:
 
 
 def test_server_frames_a_list_like_a_real_api_server(wire: Wire):
-    """When a list is asked for, it should come in records of 4 kB and chunks of 2 kB, and be the same text when compressed."""
+    """When the benchmark server responds to a LIST, it should send TLS records of up to 4 KiB and HTTP chunks of 2 KiB,
+    and the same JSON with or without gzip.
+    """
     texts = []
     for headers in ([], ["Accept-Encoding: gzip"]):
         wire.get("/apis/bench.example.com/v1/workloads", *headers)
@@ -131,7 +138,9 @@ def test_server_frames_a_list_like_a_real_api_server(wire: Wire):
 
 
 def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
-    """When there are updates, each should be a chunk in records of its own."""
+    """When the benchmark server sends watch events, each event should be one HTTP chunk that shares no TLS record with
+    another event.
+    """
     wire.get("/api/v1/pods")
     list(wire.records(b"\r\n0\r\n\r\n"))
     wire.get("/api/v1/pods?watch=1")
@@ -146,7 +155,9 @@ def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
 def test_every_measured_call_has_a_figure(
     what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ):
-    """When calls are measured, each should have a figure."""
+    """When a microbenchmark of cache reads, quarantine, evictions or controllers runs, it should print a number for
+    each operation.
+    """
     monkeypatch.setattr(reads, "per_call", partial(reads.per_call, seconds=0.0))
     log = logging.getLogger("informer")  # which a row changes, whose process usually ends with it
     monkeypatch.setattr(log, "handlers", [])
@@ -159,7 +170,9 @@ def test_every_measured_call_has_a_figure(
 
 @pytest.mark.long
 def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypatch: pytest.MonkeyPatch):
-    """When a row cannot be measured, the others should be, and it should say why."""
+    """When a benchmark case cannot run, for example because client-go is missing, `runs.compare` should record the
+    reason and still measure the other cases.
+    """
     monkeypatch.setattr(peers, "find", lambda: None)
     monkeypatch.delenv(runs.PEER, raising=False)
     broken = Row("broken", {"row": "informer", "decode": "no such decoder"})
@@ -171,7 +184,9 @@ def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypa
 
 
 def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: runs.Server):
-    """When the machine slows down between rounds, it should compute each ratio from measurements of the same round."""
+    """When the machine slows down between repetitions of a benchmark, `runs.compare` should compute the ratio between
+    two implementations from measurements of the same repetition.
+    """
     seconds = iter([1.0, 2.0, 10.0, 20.0, 100.0, 400.0])
     monkeypatch.setattr(runs, "measure", lambda *_: {"objects": {"cpu_us": next(seconds)}})
     ours, theirs = runs.compare([Row("ours", peer="theirs"), Row("theirs")], objects=1, bursts=[], runs=3)
@@ -180,7 +195,9 @@ def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: 
 
 
 def test_client_go_output_is_parsed_per_object_and_event():
-    """When client-go has run, its figures should be per object and per event."""
+    """When `peers.read` parses the output of the client-go benchmark, it should return the costs per object and per
+    event.
+    """
     output = (
         "mode=typed strip=false proto=true n=1000 sync_s=0.2 handlers_s=0.3 cpu_user=0.04 cpu_sys=0.02 cpu=0.0625"
         " peak_rss_MB=48.0 rss0_MB=29.5 rss_MB=44.2 rss_per_obj=15245 heap_per_obj=10122\n"
@@ -192,14 +209,18 @@ def test_client_go_output_is_parsed_per_object_and_event():
 
 
 def test_latency_is_computed_per_resource_version():
-    """When versions were written and handled at known times, the delays should be those of each version."""
+    """When `runs.delays` is given the times at which each resourceVersion was written and handled, it should return the
+    median and 99th percentile of the differences.
+    """
     written = {f"{number}": number / 100 for number in range(200)}
     handled = {f"{number}": number / 100 + number / 1e3 for number in range(101)}
     assert runs.delays(written, handled) == pytest.approx({"median_ms": 50, "p99_ms": 99, "rate": 100})
 
 
 def test_a_part_is_measured_and_the_others_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """When one part is measured anew, the file should keep the others."""
+    """When only some benchmarks are run with `--part`, performance-results.json should keep the earlier results of the
+    others.
+    """
     monkeypatch.setattr(tests.bench.__main__, "once", lambda spec: {"import informer": 90.0, "get": 0.5})
     monkeypatch.setattr(tests.bench.__main__, "compare", lambda rows, *_: [result(row.name) for row in rows])
     found: list[dict[str, Any]] = []
@@ -243,7 +264,9 @@ def result(row: str) -> dict[str, Any]:
 
 
 def test_report_has_a_line_for_every_row():
-    """When results are shown, there should be a line for each row, left out or not."""
+    """When the benchmark report is rendered, its tables should have a line for every case, including cases that could
+    not run.
+    """
     machine = {
         "release": "1.0", "processor": "P", "cores": 2, "python": "3.11", "versions": "x 1", "date": "2026-01-01",
         "load_before": 0.1, "load_after": 0.2,
@@ -258,7 +281,9 @@ def test_report_has_a_line_for_every_row():
 
 
 def test_a_missing_figure_is_marked():
-    """When client-go is missing or reports no latency, its cells should say so, and the other cells keep their columns."""
+    """When client-go is missing or reports no latency, the benchmark table should show "not measured" in those cells
+    without shifting the other columns.
+    """
     rows = [result(row.name) for row in PAIRS]
     rows[1] = {"row": PAIRS[1].name, "left_out": "not here"}
     rows[3]["500"] = {"cpu_us": 300.0}
@@ -270,13 +295,17 @@ def test_a_missing_figure_is_marked():
 
 
 def test_the_page_shows_what_was_measured():
-    """When the manual has a table or a chart, it should be what the stored results say."""
+    """When the performance tables and charts are regenerated from the stored benchmark results, they should equal the
+    committed files.
+    """
     for path, content in page.files().items():
         assert path.read_text() == content, "run `python -m tests.bench.page`"
 
 
 def test_chart_bars_are_proportional_to_the_results():
-    """When results are drawn, each bar should be as long as its number says, and rows that were left out be missing."""
+    """When `chart.draw` plots benchmark results, each bar should be proportional to its value, and a case that could
+    not run should have no bar.
+    """
     name = "pods: informer"
     rows = [result(name), {"row": "pods: client-go, typed, protobuf", "left_out": "not here"}]
     rows.append({**result("custom resources: client-go, dynamic"), "objects": {"cpu_us": 25.0, "resident": 2000.0}})
@@ -288,7 +317,9 @@ def test_chart_bars_are_proportional_to_the_results():
 @pytest.mark.long
 @pytest.mark.real_time
 def test_model_benchmark_updates_only_its_section_of_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When models are measured, the page should get a row that has the peer's figures, and keep its other text."""
+    """When the benchmark runs with `--part models`, it should rewrite only the models section of performance.md, with a
+    row that compares our decoding time with the Kubernetes client's.
+    """
     (tmp_path / "performance.md").write_text("before\n<!-- models -->\nold\n<!-- end of the models -->\nafter")
     monkeypatch.setattr(models, "per_call", lambda call: bool(call()))
     monkeypatch.setattr(models, "pairs", lambda first=[next(models.pairs())]: first)  # noqa: B008

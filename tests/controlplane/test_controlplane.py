@@ -42,7 +42,7 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_missing_program_error_says_what_to_install(
     tmp_path: Path, programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a program is missing and micromamba too, it should say in one line what to install."""
+    """When a control plane binary and micromamba are both missing, the error should say in one line what to install."""
     (programs / "etcd").unlink()
     (programs / "openssl").symlink_to(shutil.which("openssl"))
     monkeypatch.setenv("PATH", str(programs))
@@ -56,7 +56,7 @@ def test_missing_program_error_says_what_to_install(
 @pytest.mark.long
 @pytest.mark.usefixtures("programs")
 def test_failed_start_shows_the_log_and_stops_etcd(tmp_path: Path) -> None:
-    """When the API server exits, it should show its log and leave no etcd behind."""
+    """When the API server exits during startup, the test control plane should show the server's log and stop etcd."""
     with pytest.raises(RuntimeError, match="apiserver has exited; its log ends with:\nunknown flag"):
         controlplane.start(tmp_path)
     assert (tmp_path / "etcd.pid").exists()

@@ -82,7 +82,9 @@ def test_first_program_prints_the_node_of_each_pod(server):
 
 
 def test_backends_track_the_addresses_of_pods(server, client):
-    """When pods come, change and go, it should keep the addresses up to date, and be unready after closing."""
+    """When pods are created, updated and deleted, `Backends` from docs/blocking.md should keep its list of pod IPs up
+    to date. After `close`, its readiness check should return 503.
+    """
     backends = program("blocking", "Backends")["Backends"](client)
     eventually(lambda: backends.addresses() == ["10.0.0.1"])
     assert backends.ready()[0] == 200
@@ -96,7 +98,9 @@ def test_backends_track_the_addresses_of_pods(server, client):
 
 @pytest.mark.long
 def test_watch_loop_reports_a_missed_deletion(server):
-    """When a deletion is missed and the version expires, it should still print it, and end on SIGTERM."""
+    """When the guide's watch loop misses a deletion and its resourceVersion expires, the loop should still print the
+    deletion, and exit on SIGTERM.
+    """
     with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
         assert process.stdout.readline() == "web-1 Running\n"
         eventually(server.open_watches)
@@ -109,7 +113,9 @@ def test_watch_loop_reports_a_missed_deletion(server):
 
 @pytest.mark.long
 def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
-    """When the watch delivers writes late, it should still read the patch, and return only after the deletion."""
+    """When watch events arrive late, `set_leader` from docs/blocking.md should still read its own patch from the cache,
+    and `end_election` should return only once the deleted ConfigMap has left the cache.
+    """
     official = pytest.importorskip("kubernetes")
     names = program("blocking", "end_election")
     with FakeApiServer([CONFIG_MAPS]) as server:

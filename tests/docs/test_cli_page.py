@@ -83,7 +83,7 @@ async def shell(
 
 @pytest.mark.long
 async def test_scan_prints_the_documented_output(shell: Shell) -> None:
-    """When one of 60 NodePools is invalid, it should print what the page shows and exit with 1."""
+    """When one of 60 NodePools is invalid, `kube-informer scan` should print what the page shows and exit with 1."""
     code, out, err = await shell.run(SCAN)
     assert (code, out) == (1, SCANNED)
     assert err == f"looking at the whole cluster of {shell.server.url} (context fake)\n"
@@ -145,7 +145,7 @@ async def test_printed_rules_contain_a_policy_and_its_binding(shell: Shell) -> N
 
 
 def test_every_documented_command_exists(capsys: pytest.CaptureFixture[str]) -> None:
-    """When the table names a command, `--help` should know it."""
+    """When docs/cli.md lists a subcommand, running that subcommand with `--help` should succeed."""
     for row in tables(page("cli"))["The command line"]:
         with pytest.raises(SystemExit) as end:
             parse([row[0].strip("`").split()[0], "--help"])

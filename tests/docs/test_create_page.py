@@ -17,7 +17,9 @@ from tests.docs.pages import program
 
 
 async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> None:
-    """When workers are added, finish or are too many, it should keep the wanted number, even if a response is lost."""
+    """When workers are added, finish or exceed the desired count, the controller in docs/howto/create.md should restore
+    the desired number of pods, even if a response is lost.
+    """
     add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
     async with FakeApiServer([WEBSITES, PODS, EVENTS]) as server:
 

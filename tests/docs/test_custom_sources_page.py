@@ -16,7 +16,9 @@ PAGE = "custom-sources"
 
 
 async def test_invalid_and_known_bad_pools_are_quarantined(capsys: pytest.CaptureFixture[str]) -> None:
-    """When one pool is invalid and one has a known-bad key, the informer should serve only the third."""
+    """When one NodePool is invalid and another is listed by name as known to be bad, the guide's informer should
+    quarantine both and deliver only the third.
+    """
     names = program(PAGE, "node_pools")
     resource = names["NODEPOOLS"]
     async with FakeApiServer([resource]) as server, server.api_client() as api:
@@ -57,7 +59,9 @@ class Inventory:
 
 
 async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
-    """When the inventory changes, or has forgotten a revision, the page's source should keep the cache equal to it."""
+    """When a host inventory outside Kubernetes changes, an informer on the guide's `hosts_source` should mirror it, and
+    list it again if the inventory has discarded the changes that the informer needs.
+    """
     inventory = Inventory()
     inventory.write("db-1", port=22)
     async with SharedInformer(program(PAGE, "hosts_source")["hosts_source"](inventory)) as hosts:
@@ -75,7 +79,9 @@ async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
 
 
 async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
-    """When rows share a revision and the connection keeps breaking, no row should be lost or reach a handler in part."""
+    """When one transaction changes several hosts in an external inventory and the connection breaks after each
+    transaction, the guide's `hosts_source` should lose no change, and delete handlers should receive complete objects.
+    """
     inventory, deleted = Inventory(), []
     inventory.breaks_after_each_transaction = True
     async with SharedInformer(program(PAGE, "hosts_source")["hosts_source"](inventory)) as hosts:

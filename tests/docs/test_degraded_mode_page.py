@@ -17,7 +17,9 @@ PAGE = "degraded-mode"
 async def test_changed_known_bad_keys_reach_the_handlers_and_the_log(
     capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a key is added and removed as the page shows, the handlers should be called and the quoted lines logged."""
+    """When the guide's `set_known_bad` adds a NodePool to the set of objects to quarantine and removes it again, the
+    informer should call the handlers both times and log the lines that the guide quotes.
+    """
     names = program("custom-sources", "node_pools")
     set_known_bad = program(PAGE, "set_known_bad")["set_known_bad"]
     resource, known_bad = names["NODEPOOLS"], set[str]()
@@ -40,7 +42,9 @@ async def test_changed_known_bad_keys_reach_the_handlers_and_the_log(
 
 
 async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
-    """When the ConfigMap is edited, emptied and deleted, the quarantined objects should follow its keys."""
+    """When a ConfigMap that lists objects as `namespace/name` is edited, emptied and deleted, the guide's
+    `guarded_informer` should always quarantine exactly the listed objects.
+    """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:
         for name in "abc":
@@ -61,7 +65,9 @@ async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCapt
 
 
 async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """When keys can never match, the informer should log the line that the page quotes."""
+    """When an entry in the set of known-bad objects can never match, because it lacks a namespace or ends in a newline,
+    the informer should log the warning that the guide quotes.
+    """
     names = program("custom-sources", "node_pools")
     async with FakeApiServer([names["NODEPOOLS"]]) as server, server.api_client() as api:
         async with names["node_pools"](api, "clusters", {"pool-b", "clusters/pool-b\n"}) as pools:
@@ -70,7 +76,9 @@ async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptu
 
 
 async def test_recovers_after_too_many_keys_are_corrected() -> None:
-    """When the ConfigMap has more keys than `max_bad` and is then corrected, it should apply the correction."""
+    """When a ConfigMap lists more objects to quarantine than `max_bad` allows, the informer should report "failing",
+    and recover once the list is shortened.
+    """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:
         for name in "abc":

@@ -32,7 +32,9 @@ async def test_commands_print_the_documented_output(shell: Shell) -> None:
 
 
 def test_quoted_output_exists_in_the_source() -> None:
-    """When the page quotes the output, the command should have those words."""
+    """When docs/diagnosis.md quotes a message under "When nothing is found", the source of `scan --error` should
+    contain it.
+    """
     source = (ROOT / "informer" / "cli" / "scan_error.py").read_text()
     assert [
         row[0] for row in tables(page("diagnosis"))["When nothing is found"] if row[0].strip("`") not in source

@@ -47,20 +47,22 @@ def quoted() -> list[str]:
 
 @pytest.mark.parametrize("text", quoted())
 def test_quoted_log_lines_exist_in_the_source(text: str) -> None:
-    """When the page quotes a part of a log line, some message of the code should have it."""
+    """When docs/on-call.md quotes part of a log line, a message in the source code should contain that text."""
     pattern = r"[^\n]{0,9}".join(re.escape(part.strip()) for part in text.split("…"))
     assert re.search(pattern, SOURCE), text
 
 
 @pytest.mark.parametrize("pattern", re.findall(r"grep -E '([^']*)'", page("on-call")))
 def test_grep_patterns_match_messages_in_the_source(pattern: str) -> None:
-    """When the page greps the log for something, some message of the code should have each of its alternatives."""
+    """When docs/on-call.md greps the log for a pattern such as `a|b`, each alternative should occur in a message in the
+    source code.
+    """
     for one in re.split(r"\|(?![^(]*\))", pattern):
         assert re.search(one, SOURCE), one
 
 
 def test_runbook_lists_every_alert_in_order() -> None:
-    """When there is an alert, the page should say what to do, in the order of the rules."""
+    """When alerts.yaml defines alerts, the table in docs/on-call.md should list all of them in the same order."""
     rules = yaml.safe_load((DOCS / "observability" / "alerts.yaml").read_text())["groups"]
     alerts = [rule["alert"] for group in rules for rule in group["rules"] if "alert" in rule]
     named = [row[0] for row in ROWS["From an alert"] if not row[0].endswith("(not from these rules)")]
@@ -68,7 +70,9 @@ def test_runbook_lists_every_alert_in_order() -> None:
 
 
 def test_documented_log_limit_matches_the_code() -> None:
-    """When the page says how many objects are named, it should be the code's number."""
+    """When docs/on-call.md says how many invalid objects are logged individually, the number should equal
+    `quarantine_log.LINES`.
+    """
     from informer.degraded.quarantine_log import LINES
 
     assert f"More than {LINES} objects are invalid" in page("on-call")
@@ -76,7 +80,9 @@ def test_documented_log_limit_matches_the_code() -> None:
 
 @pytest.mark.real_time
 async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell) -> None:
-    """When the new value is still invalid, the page's command should say so at once, and succeed after a real fix."""
+    """When the command in docs/on-call.md for confirming a fix is run, it should exit with 1 if the duration is still
+    invalid (`1d`), and with 0 if it is valid (`24h`).
+    """
     (command,) = [block for block in blocks("on-call", "sh") if "--field-selector" in block]
     names = {"RESOURCE": "nodepools", "NS": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}
     names["kube-informer"] = "python -m informer"

@@ -25,7 +25,9 @@ def started(seconds_ago):
 
 
 def test_readme_example_throttles_only_the_blocked_node():
-    """When one node is blocked, the README's pass should retry only that node later, and return its requeue."""
+    """When a PDB blocks evictions on one of two nodes, the README's `one_pass` should skip only that node for about 30
+    s, and return the remaining time as its requeue delay.
+    """
     names, attempts, now = program(README, "one_pass"), [], 0.0
     names["throttle"] = EvictionThrottle(clock=lambda: now)
 
@@ -41,7 +43,9 @@ def test_readme_example_throttles_only_the_blocked_node():
 
 
 def test_pass_requeues_for_the_nearest_deadline():
-    """When nodes fail, expire or near their deadline, the pass should go on and requeue for the nearest deadline."""
+    """When one node's eviction raises, another's drain has timed out and a third's times out in 10 s, `one_pass` from
+    docs/throttle.md should continue with the remaining nodes and ask to be requeued within 10 s.
+    """
     attempts = []
 
     def evict(node):
@@ -58,7 +62,9 @@ def test_pass_requeues_for_the_nearest_deadline():
 
 
 def test_pass_requeues_after_a_minute_if_evictions_are_accepted():
-    """When all evictions are accepted, it should requeue after a minute, long before the node's deadline."""
+    """When all evictions are accepted, `one_pass` from docs/throttle.md should ask to be requeued after a minute, long
+    before the drain times out.
+    """
     results = program("throttle", "one_pass")["one_pass"]({"node": started(0)}, lambda _node: [], EvictionThrottle())
     assert results.requeue.delay == 60
 
@@ -66,7 +72,9 @@ def test_pass_requeues_after_a_minute_if_evictions_are_accepted():
 @pytest.mark.parametrize("other", [RefusalKind.GONE, RefusalKind.REPLACED, RefusalKind.FORBIDDEN])
 @pytest.mark.parametrize("order", [1, -1])
 def test_mixed_rejections_requeue_after_the_interval(other, order):
-    """When a PDB blocks one pod and another pod has another problem, both passes should requeue after the interval."""
+    """When a PDB blocks one pod and another pod is gone, recreated or forbidden to evict, the `one_pass` examples in
+    the README and docs/throttle.md should both ask to be requeued after about 30 s.
+    """
 
     def evict(_node):
         return [BLOCKED, Refusal(other, "another pod")][::order]

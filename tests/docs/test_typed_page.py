@@ -14,7 +14,9 @@ from tests.models.reading import read
 
 
 def test_null_and_absent_lists_are_read_as_documented() -> None:
-    """When a list is null or absent, each attribute in the page's table should get the value that its row states."""
+    """When a list field is null or absent, each attribute declaration in the table of docs/howto/typed.md should decode
+    to the value, or fail in the way, that the table states.
+    """
     rows = [line for line in page("howto/typed").splitlines() if line.startswith("| `zones:")]
     assert len(rows) == 3
     for row in rows:

@@ -25,7 +25,9 @@ STUCK = {
 
 @pytest.mark.long
 def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
-    """When the Job has completed it should print the time, and when it has failed it should raise."""
+    """When a Job has completed, the guide's blocking example should print the completion time. When the Job has failed,
+    the example should raise.
+    """
     client = pytest.importorskip("kubernetes.client")
     wait_for_migration = program("waiting", "wait_for_migration")["wait_for_migration"]
     with FakeApiServer([JOBS]) as server, client.ApiClient(client.Configuration(host=server.url)) as api:
@@ -38,7 +40,9 @@ def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
 
 
 async def test_paused_stuck_and_finished_rollouts_are_distinguished() -> None:
-    """When a rollout is paused, stuck or done, it should tell these apart."""
+    """When a rollout is paused, stuck or complete, `check_rollout` from docs/waiting.md should report which of these it
+    is.
+    """
     check_rollout = program("waiting", "check_rollout")["check_rollout"]
     async with FakeApiServer([DEPLOYMENTS]) as server, server.api_client() as api:
         server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"paused": True}})

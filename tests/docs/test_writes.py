@@ -88,7 +88,9 @@ async def test_deleted_website_removes_only_its_own_shared_key(server):
 
 @pytest.mark.parametrize(("call", "ports"), tables(page("writes"))["Status"])
 async def test_status_patches_give_the_documented_results(server, call, ports):
-    """When a call from the table of status patches is made, it should leave the ports that the table shows."""
+    """When each `patch_status` call in the table of docs/writes.md runs, `status.ports` should get the value that the
+    table shows.
+    """
 
     async def reconcile(_website, context):
         await context.patch_status({"ports": {"http": 80}})

@@ -92,8 +92,8 @@ async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, flo
 async def test_machine_stays_on_until_volumes_detach_or_time_out(
     limit: str, seconds: float, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a volume stays attached past the drain timeout, it should keep the machine on for up to the pool's volume
-    timeout.
+    """When a volume is still attached after the drain timeout, the example NodePool operator should keep the machine
+    running until the volume detaches or `nodeVolumeDetachTimeout` expires.
     """
     async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout=limit) as (server, off):
         server.pod("n0", detaches_after=200)
@@ -131,7 +131,9 @@ async def test_scaling_up_during_a_drain_uncordons_the_node() -> None:
 
 
 async def test_drain_pauses_while_its_pool_is_quarantined() -> None:
-    """When a NodePool becomes invalid during a drain, it should evict nothing until the NodePool is fixed."""
+    """When a NodePool becomes invalid during a drain, the example operator should evict nothing until the NodePool is
+    fixed.
+    """
     async with retiring(replicas=0) as (server, off):
         server.budget("web", 0)
         server.pod("n0")
@@ -170,7 +172,9 @@ def collector() -> ModuleType:
 async def test_collector_removes_orphans_only_if_all_owners_are_valid(
     server: FakeApiServer, collector: ModuleType, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an owner is quarantined, it should remove nothing, and once all are valid, exactly the orphans."""
+    """When any NodePool is invalid and therefore quarantined, the example garbage collector should remove no cloud
+    machine. Once all are valid, it should remove exactly the machines whose NodePool no longer exists.
+    """
     caplog.set_level(logging.WARNING, "collector")
     owned, unreadable = pool(server, "pool-a"), pool(server, "bad", "1")
     cloud = Machines(
@@ -196,7 +200,9 @@ async def test_collector_removes_orphans_only_if_all_owners_are_valid(
 
 
 async def test_collector_removes_nothing_if_an_owner_has_no_key(server: FakeApiServer, collector: ModuleType) -> None:
-    """When an owner cannot even be identified, nothing should be removed."""
+    """When a listed NodePool has no name, the example garbage collector should remove no cloud machine, because that
+    NodePool could own any of them.
+    """
     pool(server, "pool-a")
     server.put_raw(NODEPOOLS, "nameless", lambda version: b'{"metadata":{"resourceVersion":"%s"}}' % version.encode())
     cloud = Machines(left=[collector.Machine("m", "clusters", "gone", "uid-gone")])
@@ -209,7 +215,9 @@ async def test_collector_removes_nothing_if_an_owner_has_no_key(server: FakeApiS
 
 
 async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeApiServer, collector: ModuleType) -> None:
-    """When the cache has not heard of a new owner, the server should be asked before its machine is removed."""
+    """When a cloud machine's NodePool is not yet in the cache, the example garbage collector should check with the API
+    server and keep the machine.
+    """
     async with server.api_client() as api, InformerFactory(api) as factory:
         pools = factory.informer(NODEPOOLS)
         await factory.wait_for_sync(timeout=10)
@@ -238,8 +246,8 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
 
 @pytest.mark.ticking_too
 async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
-    """When a PDB blocks a drain, it should show that in the condition and gauges, and at the deadline count one timeout
-    and clear the gauges.
+    """When a PDB blocks a drain, the example drainer should show that in the node's condition and in its gauges. At the
+    deadline, it should count one timeout and reset the gauges.
     """
     drainer, registry = example("drainer"), CollectorRegistry()
     value, options = registry.get_sample_value, InformerOptions(registry=registry)
@@ -269,8 +277,9 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
 
 
 async def test_maintenance_paces_each_node_separately() -> None:
-    """When nodes are free, blocked, near their deadline or selected by an invalid object, one singleton should handle
-    each on its own schedule.
+    """When one reconcile function handles all nodes, the example maintenance operator should still treat each
+    separately: drain an unblocked node, retry a blocked node every 30 s, time out a third, and skip a node whose
+    Maintenance is invalid.
     """
     program = example("maintenance")
 

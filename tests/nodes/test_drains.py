@@ -66,8 +66,8 @@ async def apps_on_the_node(scene: Scene) -> list[str]:
 
 @pytest.mark.parametrize("program", PROGRAMS)
 async def test_drain_waits_for_graceful_termination(scene: Scene, program: str) -> None:
-    """When pods have a preStop hook, ignore the stop signal, have a sidecar or belong to a Job, it should let each
-    terminate in its own way, and return only after all are gone.
+    """When pods have a preStop hook, ignore the stop signal, have a sidecar or belong to a Job, the drain should let
+    each terminate in its own way, and return only after all are gone.
     """
     hook = {"preStop": {"exec": {"command": ["sh", "-c", "sleep 3; touch /tmp/hook"]}}}
     await replica_set(scene, "hook", container(scene, STOPS_AFTER_HOOK, lifecycle=hook))
@@ -91,7 +91,7 @@ async def test_drain_waits_for_graceful_termination(scene: Scene, program: str) 
 
 
 async def test_static_pod_keeps_running(scene: Scene) -> None:
-    """When a node has a static pod, it should succeed and leave the pod running, as kubectl does."""
+    """When a node has a static pod, the drain should succeed and leave the pod running, as kubectl does."""
     pod = {"apiVersion": "v1", "kind": "Pod", **template(scene, "static", container(scene, STOPS), affinity=None)}
     pod["metadata"] |= {"name": "static", "namespace": scene.namespace}
     async with scene.static_pod(scene.nodes[0], pod):
@@ -103,8 +103,9 @@ async def test_static_pod_keeps_running(scene: Scene) -> None:
 
 
 async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene: Scene) -> None:
-    """When a dead node has all pods of a PDB, it should be blocked as kubectl is. Once the PDB lets unhealthy pods go,
-    it should report them as unconfirmed, whereas kubectl waits until its timeout.
+    """When all pods of a PDB are on a dead node, the drain should be blocked, as kubectl's is. Once the PDB allows
+    evicting unhealthy pods, the drain should report their termination as unconfirmed, whereas kubectl waits until its
+    timeout.
     """
     node = scene.nodes[0]
     await replica_set(scene, "web", container(scene, STOPS), replicas=2, terminationGracePeriodSeconds=2)
@@ -131,8 +132,9 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
 
 
 async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Scene) -> None:
-    """When a pod ignores the stop signal and is terminating with a long grace period, a shorter one should not end it.
-    It should time out, say why, and offer to uncordon only the node that it cordoned itself.
+    """When a pod ignores SIGTERM and is already terminating with a 600 s grace period, `drain --grace-period=2` should
+    time out, explain that the kubelet does not shorten the period, and suggest uncordoning only the node that it
+    cordoned.
     """
     node, cordoned_before = scene.nodes
     script = "trap 'echo signalled' TERM INT; touch /tmp/ready; while [ ! -e /tmp/stop ]; do sleep 1; done"
@@ -151,7 +153,9 @@ async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Sc
 
 
 async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene) -> None:
-    """When a PDB blocks one ready and two crash-looping pods, it should name the policy that releases the latter."""
+    """When a PDB blocks one ready and two crash-looping pods, the drain should suggest the `unhealthyPodEvictionPolicy`
+    that allows evicting the crash-looping pods.
+    """
     await replica_set(scene, "web", container(scene, STOPS))
     (ready,) = await scene.ready_pods("web")
     crashing = {"spec": {"replicas": 3, "template": template(scene, "web", container(scene, "exit 1"))}}

@@ -113,7 +113,7 @@ async def test_rollout_releases_the_lease_and_exits_cleanly(scene: Scene, manife
 
 
 async def test_standby_takes_over_when_the_leaders_node_fails(scene: Scene, manifest: list[Object]) -> None:
-    """When the leader's node loses power, it should reconcile again in the standby replica."""
+    """When the leader's node loses power, the standby replica should take over and reconcile."""
     pods = await deploy_two_replicas(scene, manifest)
     await reconciles(scene, "before")
     (lease,) = await leases(scene)

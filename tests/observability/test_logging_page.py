@@ -73,7 +73,9 @@ def fields(path: Path) -> Iterator[str]:
 
 @pytest.mark.long
 def test_page_lists_exactly_the_librarys_loggers() -> None:
-    """When the page is read, it should name each logger of the library and no other."""
+    """When the logging guide is compared with the source code, it should list exactly the loggers that the library
+    uses.
+    """
     assert [row[0].strip("`") for row in table("Logger")] != []
     assert {row[0].strip("`") for row in table("Logger")} == {name for path in SOURCES for name in loggers(path)}
     assert {row[0].strip("`") for row in table("Logger")} == set(LOGGERS)
@@ -81,7 +83,9 @@ def test_page_lists_exactly_the_librarys_loggers() -> None:
 
 @pytest.mark.long
 def test_page_lists_every_log_field_with_its_loggers() -> None:
-    """When the page is read, it should name each field that a record is given, and which loggers give it."""
+    """When the library adds a structured field to its log records, the logging guide should list that field and the
+    loggers that set it.
+    """
     given: dict[str, set[str]] = {"api_server": set()}  # by a filter, to all
     for path in SOURCES:
         names = set(fields(path))

@@ -93,7 +93,9 @@ def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
 
 
 def test_metrics_have_the_documented_common_labels() -> None:
-    """When the page says that all metrics of informers share two labels, and those of controllers one, it should be so."""
+    """When a metric is not about evictions, it should have both the `resource` and `informer` labels, or else a
+    `controller` or `manager` label.
+    """
     for name, (_, _, labels) in FAMILIES.items():
         assert labels >= COMMON or labels & CONTROLLERS or name.startswith("eviction"), name
 
@@ -185,7 +187,9 @@ def test_alerts_name_only_existing_refusal_kinds(result: str) -> None:
 
 
 def test_documented_stale_threshold_matches_the_informer() -> None:
-    """When an alert and the pages name the seconds after which an informer is stale, they should be the informer's."""
+    """When the alert rules, metrics.md and the dashboard say how long an informer may hear nothing from the API server,
+    all should use twice the default `watch_timeout` plus `WATCH_GRACE`.
+    """
     from informer import InformerOptions
     from informer.listerwatcher.timeouts import WATCH_GRACE
 
@@ -214,7 +218,7 @@ def promtool(directory: Path, *command: str) -> None:
     "command", [["check", "rules", "alerts.yaml"], ["test", "rules", "alerts_test.yaml"]], ids=["check", "test"]
 )
 def test_promtool_accepts_the_rules_and_their_tests(command: list[str], tmp_path: Path) -> None:
-    """When Prometheus reads the rules, it should take them, and they should fire as their own tests say."""
+    """When promtool checks the alert rules, it should accept them, and their unit tests should pass."""
     tests = Path(__file__).with_name("alerts_test.yaml")
     (tmp_path / tests.name).write_text(tests.read_text())
     promtool(tmp_path, *command)
@@ -245,7 +249,9 @@ def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
 
 
 def test_gauges_omit_a_node_between_its_interval_and_next_attempt() -> None:
-    """When a node's interval is over, the gauges should not have it until the next attempt, and then with its whole age."""
+    """When a blocked node's retry interval has passed, `eviction_blocked_keys` and `eviction_oldest_block_seconds`
+    should omit the node until another eviction is rejected. Its age should then count from the first rejection.
+    """
     time, registry = 0.0, CollectorRegistry()
     throttle = EvictionThrottle(interval=30, clock=lambda: time)
     EvictionMetrics(registry, throttle=throttle)
@@ -342,7 +348,7 @@ def test_lasting_request_failures_fire_exactly_one_alert(
 )
 @pytest.mark.parametrize("latency", [0, 10], ids=lambda seconds: f"{seconds} s each")
 def test_alerts_resolve_after_an_outage(latency: float, minutes: float, expected: set[str], tmp_path: Path) -> None:
-    """When an outage ends, nothing should fire after it, and nothing at all for a short one."""
+    """When an API server outage ends, all alerts should resolve. A short outage should fire no alert at all."""
     times = failures(latency, minutes=minutes)
     fires(tmp_path, scraped(times, lambda time: not BEGIN <= time < BEGIN + 60 * minutes, ["503"]), expected)
 
@@ -357,7 +363,7 @@ def test_occasional_watch_failures_fire_no_alert(period: int, tmp_path: Path) ->
 
 
 def test_dashboard_is_generated() -> None:
-    """When the script that writes the dashboard runs, it should write what is there."""
+    """When the script that generates the Grafana dashboard runs, its result should equal the committed JSON file."""
     path = DASHBOARD.with_suffix(".py")
     spec = importlib.util.spec_from_file_location("dashboard", path)
     assert spec is not None

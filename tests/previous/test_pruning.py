@@ -31,7 +31,9 @@ RELEASE = {
     ],
 )
 def test_only_tests_that_use_internal_names_are_pruned(tmp_path, module, is_kept):
-    """When a test reaches an internal name in any way, it should be removed, and no import of that name should stay."""
+    """When a test from the previous release uses a non-public name, directly or indirectly, `Suite.prune` should remove
+    that test and every import of the name, and keep tests that use only the public API.
+    """
     for name, text in (RELEASE | {"tests/test_it.py": module}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)

@@ -86,8 +86,8 @@ async def put(cluster: Cluster, widgets: Resource, namespace: str, *names: str) 
 
 @pytest.mark.one_client
 async def test_watch_resumes_after_a_revoked_permission_is_restored(cluster: Cluster) -> None:
-    """When an RBAC permission is revoked and restored, it should report the 403, keep its cache, and resume without a
-    relist.
+    """When an RBAC permission is revoked and restored, the informer should report the 403, keep its cache, and resume
+    without a relist.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await put(cluster, widgets, namespace, "a", "b")
@@ -138,8 +138,8 @@ def admin_token(directory: Path) -> str:
 async def test_informer_recovers_from_token_rotation_only_with_the_new_token(
     server: OwnServer, cluster: Cluster
 ) -> None:
-    """When the server restarts with a new certificate and new tokens, it should recover if it fetches the new token,
-    and otherwise report the 401 and keep its cache.
+    """When the API server restarts with a new certificate and new tokens, an informer that fetches the new token should
+    recover. An informer that keeps the old token should report the 401 and keep its cache.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await put(cluster, widgets, namespace, "a", "b")

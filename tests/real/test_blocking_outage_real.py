@@ -64,7 +64,9 @@ async def create(cluster, namespace, name):
 
 
 async def test_calls_made_during_an_outage_finish_after_the_restart(server, cluster, delays):
-    """When the server restarts, it should retry within max_backoff, and finish the calls that began in the outage."""
+    """When the API server restarts, a blocking informer should wait at most `max_backoff` between retries, and calls
+    made on it during the outage should finish after the restart.
+    """
     first, second = await cluster.namespace(), await cluster.namespace()
     await create(cluster, first, "bad")
     await create(cluster, second, "other")
@@ -97,7 +99,9 @@ async def test_calls_made_during_an_outage_finish_after_the_restart(server, clus
 
 
 async def test_missed_deletion_is_reported_after_compaction(server, cluster, delays):
-    """When a deletion is missed and compacted away, it should end the wait for it, and report the last cached state."""
+    """When a blocking informer misses a deletion and etcd is then compacted, a wait for that deletion should still
+    return, and the handler should receive the last cached object with `final_state_unknown`.
+    """
     namespace = await cluster.namespace()
     old = await create(cluster, namespace, "goes")
     changes, stalled, release = Calls(), threading.Event(), threading.Event()

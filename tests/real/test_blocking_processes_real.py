@@ -78,7 +78,9 @@ async def gunicorn(core, worker, flags, **arguments):
     ids=["without preload", "preload and a hook"],
 )
 async def test_gunicorn_worker_stays_up_to_date_between_requests(core, namespace, worker, start, flags):
-    """When a factory starts in a gunicorn worker, it should keep its cache and handler up to date between requests."""
+    """When a blocking `InformerFactory` starts in a gunicorn worker, its cache and event handler should keep receiving
+    changes between HTTP requests.
+    """
     patch_first = "yes" if flags and worker == "gevent" else ""
     async with gunicorn(core, worker, flags, NAMESPACE=namespace, START=start, PATCH_FIRST=patch_first) as get:
         assert (await get())["state"] == "live"
@@ -95,7 +97,9 @@ async def test_gunicorn_worker_stays_up_to_date_between_requests(core, namespace
 
 @pytest.mark.parametrize("worker", WORKERS)
 async def test_factory_started_in_the_gunicorn_master_is_stopped_in_workers(core, namespace, worker):
-    """When a factory starts in gunicorn's master, it should tell the worker that it is stopped, and what to do."""
+    """When a blocking `InformerFactory` starts in gunicorn's master process (`--preload`), a forked worker should see
+    the state "stopped" and an error that suggests the `post_worker_init` hook.
+    """
     async with gunicorn(core, worker, ["--preload"], NAMESPACE=namespace, START="on-import") as get:
         answer = await get()
     assert answer["state"] == "stopped"
@@ -103,7 +107,9 @@ async def test_factory_started_in_the_gunicorn_master_is_stopped_in_workers(core
 
 
 async def test_late_gevent_patching_fails_the_worker_with_advice(core, namespace):
-    """When gevent patches ssl after the official client was checked, it should fail the worker and say what to do."""
+    """When gevent monkey-patches `ssl` too late for the official Kubernetes client, the gunicorn worker should fail
+    with the advice to call `patch_all()` before any other import.
+    """
     with socket.create_server(("127.0.0.1", 0)) as listener:
         process = await start_gunicorn(core, "gevent", WITH_HOOK, listener, NAMESPACE=namespace, START="in-worker")
     _, log = await finished(process, GIVE_UP_SECONDS)
@@ -162,7 +168,9 @@ if __name__ == "__main__":
 
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 async def test_parent_and_child_factories_both_stay_up_to_date(core, namespace, method, tmp_path):
-    """When a process with a factory starts a child with a factory of its own, it should keep both up to date."""
+    """When a process with a blocking `InformerFactory` starts a child process that creates its own factory, the caches
+    of both processes should stay up to date.
+    """
     (tmp_path / "program.py").write_text(PROGRAM)
     arguments = [tmp_path / "program.py", core.kubeconfig, namespace, method]
     process = await asyncio.create_subprocess_exec(sys.executable, *arguments, stdout=subprocess.PIPE)

@@ -56,7 +56,9 @@ async def test_blocking_handler_sees_the_pods_that_a_drain_evicts(pool, kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_forbidden_list_raises_without_a_timeout(core, kind):
-    """When the client's account may not list pods, it should raise the server's 403 even without a timeout."""
+    """When the client may not list pods, the blocking `wait_for_sync` should raise SyncError with the 403, even if no
+    timeout was given.
+    """
     kubeconfig = await core.account()
 
     def work():

@@ -43,7 +43,9 @@ async def official_whoami(client):
 
 
 async def test_borrowed_client_authenticates_as_the_same_user(core, path):
-    """When a client has any kind of credentials, the server should see the same user as for the client's own request."""
+    """When `Borrowed` reuses the credentials of an official Kubernetes client (a certificate, token, token file or exec
+    plugin), the server should see the same user as for that client's own requests.
+    """
     token = token_of(await core.account(may_read(CONFIG_MAPS)))
     path.with_name("token").write_text(token)
     admin = entry(core, "user")
@@ -82,7 +84,7 @@ async def test_impersonation_headers_limit_the_permissions(core):
 
 
 async def test_expired_plugin_token_is_refreshed(core, path):
-    """When a plugin's token expires, the next request should carry the plugin's next token."""
+    """When the token from an exec credential plugin expires, the next request should carry a new token from the plugin."""
     first, second = [token_of(await core.account(may_read(CONFIG_MAPS))) for _ in range(2)]
     plugin = Plugin(path.with_name("plugin"), token=first, expirationTimestamp="2000-01-01T00:00:00Z")
     client = load(write(path, entry(core, "cluster"), me=plugin.user))

@@ -70,8 +70,8 @@ def authority_of(cluster: Cluster, directory: Path) -> Authority:
 async def test_watch_resumes_after_an_expired_certificate_is_renewed(
     core: Cluster, package: str, tmp_path: Path
 ) -> None:
-    """When the client certificate expires, it should report the 401 and keep its cache until the certificate is
-    renewed, and then resume without a relist.
+    """When the client certificate expires, the informer should report the 401 and keep its cache until the certificate
+    is renewed, and then resume without a relist.
     """
     widgets, namespace = await core.widgets(), await core.namespace()
     for name in ("a", "b"):
@@ -119,7 +119,9 @@ async def test_watch_resumes_after_an_expired_certificate_is_renewed(
 
 
 async def test_certificate_from_an_unknown_ca_is_reported_as_401(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When the server does not trust the client certificate's CA, it should report a 401 and not a connection error."""
+    """When the server does not trust the client certificate's CA, the informer should report a 401 and not a connection
+    error.
+    """
     widgets, home = await core.widgets(), Home.make(tmp_path / "home", core)
     home.install(await asyncio.to_thread(lambda: Authority.create(tmp_path / "unknown").issue("nobody")))
     async with await open_configured(package, str(home.kubeconfig)) as api:
@@ -133,7 +135,7 @@ async def test_certificate_from_an_unknown_ca_is_reported_as_401(core: Cluster, 
 
 
 async def test_certificate_renewal_during_a_watch_needs_no_relist(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When the certificate is renewed during a watch, it should keep receiving events without a relist."""
+    """When the certificate is renewed during a watch, the informer should keep receiving events without a relist."""
     widgets, namespace = await core.widgets(), await core.namespace()
     authority, home = authority_of(core, tmp_path / "authority"), Home.make(tmp_path / "home", core)
     home.install(authority.issue("first", subject="/O=system:masters"))

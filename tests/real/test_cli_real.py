@@ -36,7 +36,7 @@ async def run(kubeconfig: Path, capsys: pytest.CaptureFixture[str], *arguments: 
 
 
 async def test_every_name_of_a_custom_resource_resolves(cluster: Cluster) -> None:
-    """When a CRD is installed, it should resolve every name that kubectl accepts for the resource."""
+    """When a CRD is installed, the CLI should resolve every name that kubectl accepts for the resource."""
     resource = await cluster.widgets()
     full = f"widgets.{resource.group}"
     short = f"w{resource.group[1:9]}"
@@ -60,7 +60,7 @@ async def test_every_name_of_a_custom_resource_resolves(cluster: Cluster) -> Non
 
 
 async def test_names_of_built_in_kinds_resolve(core: Cluster) -> None:
-    """When given the plural, kind or short name of a built-in resource, it should resolve the resource."""
+    """When given the plural, kind or short name of a built-in resource, the CLI should resolve the resource."""
     expected = {
         "po": "pods.v1",
         "Pod": "pods.v1",
@@ -74,7 +74,7 @@ async def test_names_of_built_in_kinds_resolve(core: Cluster) -> None:
 
 
 async def test_ambiguous_short_name_is_rejected(old: Cluster) -> None:
-    """When an old server has a kind in two API groups, it should reject the short name and list both full names."""
+    """When an old server has a kind in two API groups, the CLI should reject the short name and list both full names."""
     with pytest.raises(
         CommandError, match="use one of these full names: ingresses.v1.networking.k8s.io, ingresses.v1beta1.extensions"
     ):
@@ -103,8 +103,8 @@ async def test_scan_finds_an_invalid_object_and_its_command_fixes_it(
 async def test_scan_uses_the_nodepool_schema_and_prints_valid_rules(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the published NodePool CRD is installed, it should scan with its schema, and print validation rules that the
-    server accepts.
+    """When the published NodePool CRD is installed, the CLI should scan with that CRD's schema, and print validation
+    rules that the server accepts.
     """
     pytest.importorskip("jsonschema")
     await core.discovered(await core.nodepools())
@@ -121,8 +121,8 @@ async def test_scan_uses_the_nodepool_schema_and_prints_valid_rules(
 async def test_scan_uses_the_credentials_of_the_kubeconfig(
     core: Cluster, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    """When the kubeconfig has a token or an exec plugin, it should authenticate with it, and report missing RBAC
-    permissions in one line.
+    """When the kubeconfig has a token or an exec plugin, `kube-informer scan` should use those credentials, and report
+    missing RBAC permissions in one line.
     """
     reader = await core.account(may_read(Resource.parse("pods.v1")))
     assert (await run(reader, capsys, "scan", "pods")).code == 0
@@ -148,7 +148,9 @@ async def test_scan_uses_the_credentials_of_the_kubeconfig(
 
 
 async def test_watch_prints_a_line_for_each_change(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When an object is added, quarantined, fixed and deleted, it should print a line for each change."""
+    """When an object is added, quarantined, fixed and deleted, `kube-informer watch` should print a line for each
+    change.
+    """
     resource = await core.widgets()
     await core.discovered(resource)
     namespace = await core.namespace()

@@ -76,7 +76,7 @@ class SmallPages:
 
 @without_watch_cache
 async def test_compaction_between_pages_restarts_the_list(server: OwnServer, cluster: Cluster) -> None:
-    """When etcd is compacted between the pages of a LIST, it should list again and have every object once."""
+    """When etcd is compacted between the pages of a LIST, the informer should list again and have every object once."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     for number in range(5):
         await cluster.create(widgets, {"metadata": {"name": f"w{number}", "namespace": namespace}, "spec": {}})
@@ -103,7 +103,9 @@ async def test_compaction_between_pages_restarts_the_list(server: OwnServer, clu
 
 @without_watch_cache
 async def test_compacted_continue_token_raises_an_expired_error(server: OwnServer, cluster: Cluster) -> None:
-    """When the snapshot behind a continue token was compacted away, it should be an ApiError that says `expired`."""
+    """When the snapshot behind a continue token was compacted away, the LIST should raise an ApiError with `expired`
+    set.
+    """
     source = ApiListerWatcher(cluster.client, NAMESPACES)
     for _ in range(2):
         await cluster.namespace()
@@ -116,7 +118,7 @@ async def test_compacted_continue_token_raises_an_expired_error(server: OwnServe
 
 
 async def test_watch_from_a_compacted_version_raises_an_expired_error(server: OwnServer, cluster: Cluster) -> None:
-    """When the version of a watch was compacted away, it should be an ApiError that says `expired`."""
+    """When a watch starts from a compacted resourceVersion, it should raise an ApiError with `expired` set."""
     source = ApiListerWatcher(cluster.client, await cluster.widgets())
     await server.api.compact()
     # Version 1 is also older than the history that a server keeps in memory of a resource made a moment ago.

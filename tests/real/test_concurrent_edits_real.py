@@ -13,7 +13,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 @each_library
 async def test_generated_reconciles_keep_the_other_clients_edits(core: Cluster, library):
-    """When writes are interleaved with another client's edits, it should keep the last change of each field."""
+    """When a reconcile's writes are randomly interleaved with another client's edits of the same object, each field
+    should keep the value from whoever changed it last.
+    """
     widgets = await core.widgets()
     for seed in range(2):
         edits = ConcurrentEdits(core.client, widgets, await core.namespace(), library, seed)

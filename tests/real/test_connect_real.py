@@ -61,8 +61,8 @@ async def whoami(api: Any) -> Any:
 
 
 async def test_impersonation_in_the_kubeconfig_limits_the_permissions(core: Cluster, path: Path) -> None:
-    """When an administrator's kubeconfig impersonates a service account, it should have only that account's RBAC
-    permissions.
+    """When an administrator's kubeconfig impersonates a service account, the client should have only that account's
+    RBAC permissions.
     """
     leases = {"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["get", "create", "update"]}
     async with connect(await core.account(leases, may_read(CONFIG_MAPS))) as api:
@@ -82,7 +82,9 @@ async def test_impersonation_in_the_kubeconfig_limits_the_permissions(core: Clus
 
 
 async def test_revoked_token_is_replaced_without_a_failed_request(core: Cluster, path: Path) -> None:
-    """When a token from a file or an exec plugin is revoked, it should load the next token without failing a request."""
+    """When a token from a file or an exec plugin is revoked, the client should load the next token without failing a
+    request.
+    """
     namespace = await core.namespace()
     accounts = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
     await core.create(accounts, {"metadata": {"name": "robot", "namespace": namespace}})
@@ -110,8 +112,8 @@ async def test_revoked_token_is_replaced_without_a_failed_request(core: Cluster,
 
 
 async def test_plugin_certificate_is_replaced_without_closing_watches(cluster: Cluster, path: Path) -> None:
-    """When an exec plugin's certificate is rejected or expires, it should fetch a new certificate and keep running
-    watches open.
+    """When an exec plugin's certificate is rejected or expires, the client should fetch a new certificate and keep
+    running watches open.
     """
     authority = authority_of(cluster, path.with_name("authority"))
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
@@ -246,8 +248,8 @@ async def target_of_kubectl(flags: list[str], context: str | None) -> tuple[str,
 async def test_generated_kubeconfigs_resolve_as_in_kubectl(
     core: Cluster, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When kubeconfigs are generated, it should select the same cluster and user as kubectl, or raise a one-line error
-    without secrets.
+    """When `KUBECONFIG` lists randomly generated files, the client should use the same cluster and user as kubectl, or
+    raise a one-line ConfigError that contains no credentials.
     """
     home = path.parent
     generator = Generator(core, home, ["admin-token", "viewer-token", token_of(await core.account())])

@@ -48,8 +48,8 @@ spec:
 async def test_fix_command_works_with_and_without_a_status_subresource(
     core: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When a status is invalid, the command should fix it with or without a status subresource, and fail if the server
-    rejects the value.
+    """When `scan --crd-file` finds an invalid status, the kubectl command that it prints should fix the object whether
+    or not the CRD has a status subresource, and should fail if the server rejects the new value.
     """
     group, file = f"g{uuid.uuid4().hex[:10]}.kube-informer.test", tmp_path / "crds.yaml"
     kinds = {"plain": "{}", "split": "{status: {}}"}

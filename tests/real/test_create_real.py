@@ -32,7 +32,9 @@ async def place(core: Cluster) -> Place:
 
 
 async def test_documented_operator_keeps_the_desired_number_of_pods(core: Cluster, place: Place):
-    """When the program of howto/create runs, it should keep the wanted number of pods, each owned by its object."""
+    """When the operator in docs/howto/create.md runs, it should keep as many pods as a custom resource's `spec.workers`
+    asks for, each owned by that resource.
+    """
     names = program("howto/create", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
     await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
@@ -91,7 +93,9 @@ async def test_conditions_of_an_uncached_object_are_merged_by_type(core: Cluster
 
 
 async def test_switch_to_recreate_suggests_a_working_patch(core: Cluster, place: Place):
-    """When the strategy changes to Recreate, the error should name a patch, after which the apply should succeed."""
+    """When `context.apply` switches a Deployment's strategy to Recreate and gets a 422, the error should suggest a
+    patch that removes `rollingUpdate`. After that patch, the apply should succeed.
+    """
     body = deployment(shop(replicas=0))
     recreating = body | {"spec": body["spec"] | {"strategy": {"type": "Recreate"}}}
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -104,8 +108,8 @@ async def test_switch_to_recreate_suggests_a_working_patch(core: Cluster, place:
 
 
 async def test_error_suggests_before_first_apply_without_managed_fields(core: Cluster, place: Place):
-    """When `value` becomes `valueFrom` in an object without managedFields, the error should suggest taking the fields
-    of before-first-apply, and that should work.
+    """When `context.apply` changes an env var from `value` to `valueFrom` in a Deployment without managedFields, the
+    422 error should suggest `take_fields_of=['before-first-apply']`, and that argument should make the apply succeed.
     """
     body = deployment(shop(replicas=0))
     await place.create(DEPLOYMENTS, "shop", spec=body["spec"])
@@ -120,8 +124,8 @@ async def test_error_suggests_before_first_apply_without_managed_fields(core: Cl
 
 
 async def test_repeatedly_replacing_pods_is_not_a_write_fight(core: Cluster, place: Place, caplog):
-    """When the documented operator's pods repeatedly fail or are deleted, it should replace them without reporting a
-    write fight.
+    """When pods repeatedly fail or are deleted, the operator in docs/howto/create.md should replace them without the
+    warning that a write "keeps repeating", which is meant for fights with another controller.
     """
     names = program("howto/create", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()

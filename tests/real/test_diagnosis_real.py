@@ -90,8 +90,8 @@ async def store(core: Cluster, folder: Path, labels: dict[str, str]) -> tuple[Re
 
 @pytest.mark.parametrize("name", REPORTS)
 async def test_log_line_of_a_public_report_identifies_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
-    """When given only the log line of a public bug report, it should identify the object and field, print an equivalent
-    check, and find nothing after the fix.
+    """When `scan --error` is given only the decoding error from a public bug report, it should identify the invalid
+    object and field, print a check that finds the same object, and find nothing once the object is fixed.
     """
     folder = shared_files() / "data" / "unreadable" / name
     case = json.loads((folder / "case.json").read_text())
@@ -117,8 +117,8 @@ async def test_log_line_of_a_public_report_identifies_the_invalid_field(core: Cl
 
 
 async def test_client_go_log_identifies_the_invalid_nodepool(core: Cluster, scan: Any) -> None:
-    """When client-go fails to decode a NodePool, it should find the object from the log, even without permission to
-    read CRDs.
+    """When client-go fails to decode a NodePool, `scan --error` should find the object from the log, even without
+    permission to read CRDs.
     """
     resource, namespace = await core.nodepools(), await core.namespace()
     for name, timeout in {"good": "10m", "bad": "1"}.items():
@@ -146,8 +146,8 @@ async def test_client_go_log_identifies_the_invalid_nodepool(core: Cluster, scan
 
 
 async def test_forbidden_resource_is_reported_with_exit_code_2(core: Cluster, scan: Any) -> None:
-    """When the log line names no kind and listing a custom resource is forbidden, it should name that resource and exit
-    with 2.
+    """When the message given to `scan --error` names no kind and listing one custom resource is forbidden, the command
+    should report that it could not list that resource and exit with 2.
     """
     allowed, forbidden = await core.widgets(), await core.widgets()
     await core.discovered(allowed)

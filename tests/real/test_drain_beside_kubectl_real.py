@@ -210,7 +210,7 @@ async def judge(kubeconfig: Path, scenes: dict[str, Scene], cache: Path) -> None
 
 
 async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubeconfig: Path, tmp_path: Path) -> None:
-    """When a scenario that once exposed a bug is replayed, it should do no worse than `kubectl drain`."""
+    """When a scenario that once exposed a bug is replayed, our drain should do no worse than `kubectl drain`."""
     await judge(core_kubeconfig, KNOWN, tmp_path)
 
 
@@ -218,5 +218,5 @@ async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubec
 async def test_drain_is_no_worse_than_kubectl_in_generated_scenarios(
     core_kubeconfig: Path, tmp_path: Path, seeds: range
 ) -> None:
-    """When both commands run in the same generated scenario, it should do no worse than `kubectl drain`."""
+    """When our drain and `kubectl drain` run in the same randomly generated scenario, ours should do no worse."""
     await judge(core_kubeconfig, {f"seed {seed}": generate(seed) for seed in seeds}, tmp_path)

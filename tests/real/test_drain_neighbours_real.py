@@ -55,7 +55,9 @@ class Draining:
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(pool: Pool, selector: str) -> None:
-    """When a webhook turns an eviction into a dry run and orphans the pod, it should wait until the pod is deleted."""
+    """When a webhook turns an eviction into a dry run and orphans the pod, the drain should wait until the pod is
+    deleted.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
     asked: list[str] = []
@@ -171,8 +173,8 @@ async def whole(pool: Pool, node: str, throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("way", [whole, by_hand])
 async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way: Any) -> None:
-    """When a rejected eviction starts a VM migration, it should send an eviction for every VM and finish without
-    waiting for the throttle interval.
+    """When a webhook rejects each eviction but starts a VM migration in response, the drain should send an eviction for
+    every VM pod and finish without waiting for the `EvictionThrottle` retry interval.
     """
     (node,) = await pool.nodes(1)
     await asyncio.gather(*(pool.machine(name, node) for name in "abc"))
@@ -183,7 +185,9 @@ async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way
 
 @pytest.mark.parametrize("way", [whole, by_hand])
 async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, way: Any) -> None:
-    """When a blocking PDB changes more often than the throttle interval, it should still retry its pods in rotation."""
+    """When a PDB that blocks evictions is updated more often than the `EvictionThrottle` retry interval, the drain
+    should still retry the blocked pods, alternating between them.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("web", 3)
     await pool.budget("web", 1)
@@ -208,8 +212,8 @@ async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, w
 
 
 async def test_node_keeps_its_turn_after_a_transient_error(pool: Pool) -> None:
-    """When replacements cannot be scheduled and one eviction gets a 500, the first node should still get the
-    disruptions of all three PDBs.
+    """When two nodes share three PDBs that each allow one disruption, and replacement pods cannot be scheduled, the
+    drain should use all three disruptions to empty the first node, even if one eviction there gets a 500.
     """
     nodes = await pool.nodes(2)
     for app in "abc":
@@ -233,7 +237,9 @@ async def test_node_keeps_its_turn_after_a_transient_error(pool: Pool) -> None:
 
 
 async def test_critical_and_last_pods_wait_for_the_other_pods(pool: Pool) -> None:
-    """When an ordinary pod is still terminating, it should not yet evict critical pods or pods that match `last`."""
+    """When an ordinary pod is still terminating, the drain should not yet evict system-critical pods or pods that match
+    the label selector given as `last`.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("client", 1, stops_after="never")
     await pool.app("storage", 1, priorityClassName="system-cluster-critical")
@@ -249,8 +255,8 @@ async def test_critical_and_last_pods_wait_for_the_other_pods(pool: Pool) -> Non
 
 
 async def test_each_blocked_pod_reports_its_own_reason(pool: Pool) -> None:
-    """When pods wait for manual intervention, a Pending replacement or their node's turn, it should report the reason
-    for each.
+    """When pods are blocked for different reasons, the drain's progress should give each pod's reason: its PDB can
+    never allow a disruption, a replacement pod is not ready, or another node is being drained first.
     """
     (first,) = await pool.nodes(1)
     await pool.machine("single", first)

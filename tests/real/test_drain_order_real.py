@@ -50,7 +50,9 @@ async def database(pool: Pool, workload: Resource, limit: dict[str, int]) -> lis
 @pytest.mark.parametrize("limit", [{"minAvailable": 2}, {"maxUnavailable": 1}], ids=["minAvailable", "maxUnavailable"])
 @pytest.mark.parametrize("workload", [STATEFUL_SETS, DEPLOYMENTS], ids=["StatefulSet", "Deployment"])
 async def test_critical_pod_is_evicted_last(pool: Pool, workload: Resource, limit: dict[str, int]) -> None:
-    """When a replica waits for the replacement of another, it should be evicted before its node's critical pod."""
+    """When a PDB blocks a database pod only until another replica's replacement is ready, the drain should wait and
+    evict the database pod before the system-critical DNS pod on its node.
+    """
     nodes = await database(pool, workload, limit)
     await pool.nodes(2)
     sent = record(pool.cluster.client)
@@ -62,7 +64,9 @@ async def test_critical_pod_is_evicted_last(pool: Pool, workload: Resource, limi
 
 
 async def test_pdb_is_reported_as_stuck_after_a_scale_down(pool: Pool) -> None:
-    """When a workload shrinks to its `minAvailable` during a drain, it should report the PDB and evict the critical pod."""
+    """When a Deployment is scaled down to its PDB's `minAvailable` during a drain, the drain should report that the PDB
+    can never allow a disruption, and stop postponing the eviction of the system-critical pod.
+    """
     nodes = await database(pool, DEPLOYMENTS, {"minAvailable": 2})
     heard: asyncio.Queue[NodeProgress] = asyncio.Queue()
     async with asyncio.timeout(GIVE_UP_SECONDS), TaskGroup() as tasks:

@@ -50,8 +50,8 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_nodes_that_share_a_pdb_are_drained_in_turn(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
-    """When nodes share a PDB, it should cordon all of them first and drain them in turn, resuming on PDB updates
-    without waiting for the throttle.
+    """When pods on two nodes share a PDB, `drain` should cordon both nodes first and then empty one after the other. It
+    should resume as soon as the PDB changes, without waiting for its retry interval.
     """
     nodes = await pool.nodes(2)
     await pool.app("web", 4, stops_after=0.5)
@@ -106,8 +106,8 @@ async def test_dry_run_and_drain_report_the_same_failures(pool: Pool) -> None:
 async def test_drain_requires_permission_to_evict_but_not_to_read_pdbs(
     pool: Pool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an RBAC permission is missing, it should fail if it cannot evict, but warn once and finish if it cannot read
-    PDBs.
+    """When an RBAC permission is missing, the drain should fail if it cannot evict, but warn once and finish if it
+    cannot read PDBs.
     """
     nodes = await pool.nodes(1)
     await pool.app("web", 2)
@@ -144,7 +144,9 @@ async def test_cancelled_drain_stops_completely_and_can_be_repeated(pool: Pool) 
 
 
 async def test_pod_that_tolerates_the_cordon_is_evicted_once(pool: Pool) -> None:
-    """When a pod has landed on a node after its cordon, it should be evicted, and only its replacement be left."""
+    """When a pod that tolerates the cordon was scheduled on an already cordoned node, `drain` should evict it. If its
+    replacement lands on the same node, `drain` should leave the replacement there and report it in `left`.
+    """
     (node,) = await pool.nodes(1)
     await cordon(pool.cluster.client, node)
     await asyncio.sleep(1.1)  # timestamps have whole seconds
@@ -203,8 +205,8 @@ async def test_drain_succeeds_if_the_node_is_deleted(pool: Pool) -> None:
 async def test_terminating_pod_on_an_unreachable_node_is_unconfirmed(
     pool: Pool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a pod never terminates, it should time out while the node is healthy, and report the pod as unconfirmed once
-    the node is unreachable.
+    """When an evicted pod never terminates, `drain` should time out if the node is healthy. If the node is unreachable,
+    `drain` should succeed and list the pod in `unconfirmed`, because no kubelet can confirm that it stopped.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1, stops_after="never")
@@ -218,7 +220,7 @@ async def test_terminating_pod_on_an_unreachable_node_is_unconfirmed(
 
 
 async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None:
-    """When the server has PDBs only in policy/v1beta1, it should watch that version."""
+    """When the server has PDBs only in policy/v1beta1, the drain should watch that version."""
     name = await old.namespace()
     await old.own(NODES, {"metadata": {"name": name}})
     meta = {"name": "web", "namespace": name, "labels": {"app": "web"}}
@@ -245,7 +247,9 @@ async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None
 
 
 async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
-    """When a node is annotated as the example says, its condition should become true once it is empty."""
+    """When a node gets the annotation that docs/examples/drainer.py watches for, that operator should evict its pods
+    and set the node's `Drained` condition.
+    """
     await pool.cluster.lock("example drainer")
     example = runpy.run_path(str(DOCS / "examples" / "drainer.py"))
     (node,) = await pool.nodes(1)
@@ -267,8 +271,8 @@ async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
 
 
 async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None:
-    """When nodes have DaemonSet pods, it should fail without `--ignore-daemonsets`, and drain with the documented flags
-    and the names that kubectl prints.
+    """When nodes have DaemonSet pods, `kube-informer drain` should fail without `--ignore-daemonsets`, and drain with
+    the documented flags and the names that kubectl prints.
     """
     nodes = await pool.nodes(2, retire=pool.namespace)
     await pool.app("web", 2)

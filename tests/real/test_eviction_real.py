@@ -130,7 +130,9 @@ async def world(server: tuple[Path, Resource], package: str) -> AsyncIterator[Wo
 
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_blocked_eviction_names_its_pdb(world: World) -> None:
-    """When a PDB allows no disruption, it should attribute the 429 to that PDB, and the pod should remain."""
+    """When a PDB allows no disruption, the eviction's result should name that PDB as the cause of the 429, and the pod
+    should remain.
+    """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
     refusal = await world.refusal(pod)
@@ -155,7 +157,7 @@ async def test_eviction_consumes_a_disruption_but_a_dry_run_does_not(world: Worl
 
 
 async def test_overlapping_pdbs_are_recognized_from_the_500(world: World) -> None:
-    """When two PDBs select a pod, it should classify the 500 as `SEVERAL_BUDGETS`."""
+    """When two PDBs cover one pod, the eviction's 500 response should be classified as `SEVERAL_BUDGETS`."""
     pod = await world.pod("web-0")
     await world.budget("a", allowed=1)
     await world.budget("b", allowed=1)
@@ -173,7 +175,9 @@ async def test_unobserved_pdb_is_recognized_from_the_message(world: World) -> No
 
 
 async def test_uid_precondition_protects_a_recreated_pod(world: World) -> None:
-    """When a pod was recreated under the same name, it should report the old pod as gone and keep the new pod."""
+    """When a pod was recreated under the same name, an eviction of the old pod should report the old pod as gone and
+    keep the new pod.
+    """
     old = await world.pod("web-0")
     await world.cluster.request("DELETE", PODS.path(world.namespace, "web-0") + "?gracePeriodSeconds=0")
     new = await world.pod("web-0")
@@ -209,21 +213,21 @@ async def test_missing_permission_is_classified_as_forbidden(world: World) -> No
 
 
 async def test_missing_pod_or_namespace_counts_as_gone(world: World) -> None:
-    """When the pod or its namespace does not exist, it should report the pod as gone."""
+    """When the pod or its namespace does not exist, the eviction should report the pod as gone."""
     assert (await world.evict(PodRef(name="none", namespace=world.namespace, uid="u"))).outcome is Outcome.GONE
     assert (await world.evict(PodRef(name="none", namespace="no-such-namespace", uid="u"))).outcome is Outcome.GONE
 
 
 @old_only
 async def test_terminating_namespace_is_not_a_missing_permission(world: World) -> None:
-    """When the namespace is being deleted, it should classify the error as `NAMESPACE_TERMINATING`."""
+    """When the pod's namespace is being deleted, the eviction's error should be classified as `NAMESPACE_TERMINATING`."""
     pod = await world.pod("web-0")
     await world.cluster.request("DELETE", f"/api/v1/namespaces/{world.namespace}")
     assert (await world.refusal(pod)).kind is K.NAMESPACE_TERMINATING
 
 
 async def test_blocked_pod_does_not_delay_the_other_pods(world: World) -> None:
-    """When a PDB blocks one pod, it should evict the node's other pods in the same pass."""
+    """When a PDB blocks one of a node's five pods, a single round of evictions should still evict the other four."""
     pods = [await world.pod(f"web-{number}") for number in range(4)] + [await world.pod("db-0", "db")]
     await world.budget("db", "db", allowed=0)
     result = await world.one_pass("n1", pods, throttle=EvictionThrottle(30))
@@ -316,7 +320,9 @@ async def test_empty_v1beta1_selector_selects_nothing(world: World, fed: str) ->
 
 
 async def test_stale_pdb_cache_delays_evictions_by_one_interval(world: World) -> None:
-    """When a PDB starts to allow disruptions while its watch is dead, the next attempt should evict all its pods."""
+    """When a PDB starts to allow disruptions but `BudgetIndex` (the cache of PDBs) misses the update, the regular retry
+    after 30 s should still evict all pods of that PDB.
+    """
     pods = [await world.pod(f"web-{number}") for number in range(8)]
     await world.budget("web", allowed=0)
     now = 0.0

@@ -61,7 +61,7 @@ def without_times(value):
 
 
 async def test_initial_status_matches_the_real_server(core):
-    """When an object is created, it should have the status that a real server gives it."""
+    """When an object is created on the fake API server, it should get the initial status that a real server gives it."""
     namespace, choose = await core.namespace(), random.Random(0).choice
     await core.shell(f"until kubectl get -n {namespace} serviceaccount default; do sleep 0.2; done")
     server, classes = FakeApiServer({resource for resource, _ in SPECS}, initial_status=True), set()
@@ -77,7 +77,9 @@ async def test_initial_status_matches_the_real_server(core):
 
 @pytest.mark.parametrize("options", [{}, {"scope": "Cluster", "subresources": ()}])
 async def test_crd_conditions_and_discovery_match_the_real_server(core, options):
-    """When a CRD is created, its conditions and its entry in discovery should be those of a real server."""
+    """When a CRD is created, the fake API server should give it the same conditions and discovery entry as a real
+    server.
+    """
     group = f"g{uuid.uuid4().hex[:10]}.kube-informer.test"
     definition = crd(group=group, versions={"v1": True, "v2": False}, **options)
     resource = Resource(group, "v1", "gadgets", kind="Gadget", namespaced=not options)

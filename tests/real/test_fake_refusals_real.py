@@ -106,7 +106,9 @@ def generated(chance: random.Random) -> dict[str, Any]:
 
 @pytest.mark.parametrize("name", CONTENT)
 async def test_metadata_validation_matches_the_real_server(core: Cluster, name: str) -> None:
-    """When generated metadata is created, patched and applied, both servers should accept and reject the same requests."""
+    """When random metadata is created, patched and applied, the fake and the real API server should accept and reject
+    the same requests.
+    """
     chance, seen = random.Random(name), Counter[int]()
     async with servers(core, name) as both:
         for _ in range(60):
@@ -121,7 +123,9 @@ async def test_metadata_validation_matches_the_real_server(core: Cluster, name: 
 
 @pytest.mark.parametrize(("name", "status_with_uid"), [("custom", 200), ("deployments.v1.apps", 422)])
 async def test_failed_preconditions_match_the_real_server(core: Cluster, name: str, status_with_uid: int) -> None:
-    """When a write has a wrong UID or a stale resourceVersion, both servers should return the same status."""
+    """When a write has a wrong UID or a stale resourceVersion, the fake and the real API server should return the same
+    status.
+    """
     uid, version = {"uid": "other"}, {"resourceVersion": "1"}
     async with servers(core, name) as both:
         for content_type, below, meta, expected in [
@@ -141,7 +145,9 @@ async def test_failed_preconditions_match_the_real_server(core: Cluster, name: s
 
 @pytest.mark.parametrize("name", ["custom", "configmaps.v1"])
 async def test_request_validation_matches_the_real_server(core: Cluster, name: str) -> None:
-    """When a request has the wrong kind, path or options, both servers should reject it in the same way."""
+    """When a request has the wrong kind, path or options, the fake and the real API server should reject it in the same
+    way.
+    """
     async with servers(core, name) as both:
         new = both.body(name="new")
         for body in (
@@ -168,7 +174,9 @@ async def test_request_validation_matches_the_real_server(core: Cluster, name: s
 
 
 async def test_table_of_built_in_kinds_matches_discovery(cluster: Cluster) -> None:
-    """When a server lists one of its own resources, the table should have its kind and its scope."""
+    """When a real server's discovery lists a built-in resource, `built_in_kind` should return the same kind, and
+    `Resource.parse` should agree on whether the resource is namespaced.
+    """
     paths = ["/apis/apiextensions.k8s.io/v1"]
     if cluster.serves_core:
         groups = (await cluster.request("GET", "/apis"))["groups"]

@@ -340,12 +340,16 @@ custom = st.fixed_dictionaries({}, optional={"spec": specs, "status": specs})
 
 
 def test_custom_resource_responses_match_the_real_server(crd_kubeconfig: Path) -> None:
-    """When both servers get the same requests for custom resources, they should return identical responses."""
+    """When the fake and the real API server get the same requests for custom resources, they should return identical
+    responses.
+    """
     check(crd_kubeconfig, None, custom)
 
 
 def test_config_map_responses_match_the_real_server(core_kubeconfig: Path) -> None:
-    """When both servers get the same requests for ConfigMaps, they should return identical responses."""
+    """When the fake and the real API server get the same requests for ConfigMaps, they should return identical
+    responses.
+    """
     data = st.fixed_dictionaries(
         {}, optional={"data": st.dictionaries(st.sampled_from(["z", "a", "m.x"]), texts, max_size=3)}
     )
@@ -353,7 +357,9 @@ def test_config_map_responses_match_the_real_server(core_kubeconfig: Path) -> No
 
 
 async def test_ownership_of_empty_maps_matches_the_real_server(core_kubeconfig: Path) -> None:
-    """When two managers apply an empty map, both servers should find the same owners and the same conflict."""
+    """When two managers apply an empty map, the fake and the real API server should find the same owners and the same
+    conflict.
+    """
     empty = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "labels": {}}, "data": {}}
     managers = ("m1", "m1", "m2", "m2&force=true")
     async with both(core_kubeconfig, CONFIG_MAPS) as (real, fake):
@@ -361,8 +367,8 @@ async def test_ownership_of_empty_maps_matches_the_real_server(core_kubeconfig: 
 
 
 def test_secret_responses_match_the_real_server(core_kubeconfig: Path) -> None:
-    """When Secrets are written with `data` and `stringData`, both servers should store the same data and field
-    ownership.
+    """When Secrets are written with `data` and `stringData`, the fake and the real API server should store the same
+    data and field ownership.
     """
     members = st.dictionaries(st.sampled_from(["z", "a"]), st.sampled_from(["YQ==", "Yg=="]), max_size=2)
     check(
@@ -371,7 +377,7 @@ def test_secret_responses_match_the_real_server(core_kubeconfig: Path) -> None:
 
 
 def test_lease_responses_match_the_real_server(core_kubeconfig: Path) -> None:
-    """When both servers get the same requests for Leases, they should return identical responses."""
+    """When the fake and the real API server get the same requests for Leases, they should return identical responses."""
     times = st.sampled_from(["2026-01-01T00:00:00.000000Z", "2026-01-01T02:00:00.000001+02:00", None])
     spec = st.fixed_dictionaries(
         {},
@@ -387,7 +393,7 @@ def test_lease_responses_match_the_real_server(core_kubeconfig: Path) -> None:
 
 
 def test_event_responses_match_the_real_server(core_kubeconfig: Path) -> None:
-    """When both servers get the same requests for Events, they should return identical responses."""
+    """When the fake and the real API server get the same requests for Events, they should return identical responses."""
     about = st.fixed_dictionaries(
         {}, optional={"name": names, "kind": names, "namespace": st.sampled_from(["here", "other"])}
     )
@@ -407,7 +413,9 @@ def test_event_responses_match_the_real_server(core_kubeconfig: Path) -> None:
 
 @pytest.mark.parametrize("size", [10, 5_000, 200_000])
 async def test_chunking_and_compression_match_the_real_server(crd_kubeconfig: Path, size: int) -> None:
-    """When a response is large, both servers should send it in chunks, and compress it if it is very large."""
+    """When a response is large, the fake and the real API server should send it in chunks, and compress it if it is
+    very large.
+    """
     async with both(crd_kubeconfig, None) as (real, fake):
         body = {
             "apiVersion": f"{real.resource.group}/v1",
@@ -420,7 +428,9 @@ async def test_chunking_and_compression_match_the_real_server(crd_kubeconfig: Pa
 
 
 async def test_watch_events_match_the_real_server(crd_kubeconfig: Path) -> None:
-    """When objects are watched, both servers should send the same lines, from the initial ones to what has happened since."""
+    """When the same changes are watched on the fake and the real API server, both should send the same initial and
+    subsequent events.
+    """
     async with both(crd_kubeconfig, None) as (real, fake):
         starts = []
         for side in (real, fake):

@@ -31,7 +31,9 @@ async def seen(side: Side, ask: Ask) -> tuple[int, Any]:
 
 
 async def test_scale_subresource_matches_the_real_server(core_kubeconfig: Path) -> None:
-    """When a Deployment gets valid and invalid scale requests, both servers should return and store the same results."""
+    """When a Deployment gets valid and invalid scale requests, the fake and the real API server should return and store
+    the same results.
+    """
     terms = [{"key": "a", "operator": "In", "values": ["2", "1"]}, {"key": "z", "operator": "DoesNotExist"}]
     spec = {
         "paused": True,
@@ -70,7 +72,9 @@ async def test_scale_subresource_matches_the_real_server(core_kubeconfig: Path) 
 
 
 async def test_log_subresource_matches_the_real_server(core_kubeconfig: Path) -> None:
-    """When the log of an unscheduled pod is requested, both servers should return the same response."""
+    """When the log of an unscheduled pod is requested, the fake and the real API server should return the same
+    response.
+    """
     async with both(core_kubeconfig, PODS) as (real, fake):
         account = Resource("", "v1", "serviceaccounts").path(real.namespace)
         await real.send("POST", account, {"metadata": {"name": "default"}}, "application/json")

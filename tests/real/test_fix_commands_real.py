@@ -206,8 +206,8 @@ async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge
 
 @pytest.mark.parametrize("name", JUDGES)
 async def test_commands_restore_the_valid_object(core: Cluster, name: str) -> None:
-    """When fields, list items and map values of any type are invalid, the fix commands should restore the original
-    object.
+    """When fields, list items or map values of any type are invalid, the kubectl commands that a scan suggests should
+    be able to restore the original, valid object.
     """
     judge, sorts = JUDGES[name]
     await fix_all(core, [*generated(random.Random(name), sorts, required=name != "checks")], judge())
@@ -230,8 +230,8 @@ PIECES = [
 
 @pytest.mark.parametrize("shell", [one for one in ("sh", "bash", "zsh", "ksh") if shutil.which(one)])
 async def test_arbitrary_string_is_stored_as_typed(core: Cluster, shell: str) -> None:
-    """When the value is an arbitrary string, the command should store it exactly, and may fail only for a control
-    character.
+    """When a user gives an arbitrary string to a suggested kubectl fix command, the command should store exactly that
+    string. It may fail only if the string has a control character.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
@@ -295,7 +295,9 @@ async def test_commands_restore_an_object_with_a_client_model(core: Cluster, cli
 
 @pytest.mark.parametrize("name", [name for name in JUDGES if "=" in name])
 async def test_no_command_replaces_valid_values(core: Cluster, name: str) -> None:
-    """When a validator rejects a nested object as a whole, it should report that field path and offer no fix command."""
+    """When a model's validator rejects a nested object such as `spec.range` as a whole, `scan` should report that path
+    and suggest no kubectl command, because the command would overwrite valid fields too.
+    """
     judge, sorts = JUDGES[name]
     good, _ = next(generated(random.Random(name), sorts, required=False))
     resource, namespace = await core.widgets(), await core.namespace()

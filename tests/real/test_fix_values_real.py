@@ -34,8 +34,8 @@ PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#",
 
 @pytest.mark.parametrize("shell", SHELLS)
 async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> None:
-    """When the value is arbitrary input, the command should store exactly that JSON value or string, or fail without a
-    change.
+    """When a user gives arbitrary text to a suggested kubectl fix command, the command should store the JSON value that
+    the text spells, or the text as a string, or else fail and leave the object unchanged.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
@@ -66,7 +66,9 @@ async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> 
 
 
 async def test_displayed_patch_and_edit_commands_fix_the_object(core: Cluster, tmp_path: Path) -> None:
-    """When the shown patch or kubectl edit is run, it should fix the object."""
+    """When a user runs the `kubectl patch` or `kubectl edit` command shown for an invalid object, the next scan should
+    find the object valid.
+    """
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
     for name, spec in {"enum": {"modes": ["on"]}, "number": {"count": "x"}, "string": {"host": 12345}}.items():
@@ -102,7 +104,9 @@ async def commands_for(core: Cluster, capsys: Any, resource: Any, namespace: str
 
 
 async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a field's type is unknown, the server should return any number exactly as it was typed."""
+    """When a suggested kubectl fix command sets a field of unknown type, the value should be stored exactly as typed:
+    `5` as a number, but `1.30` as a string, because as a number it would become 1.3.
+    """
     chance = random.Random(0)
     numbers = ["5", "-1.3", "0.000001", "1766769344000000001", "1.23456789012345"]
     texts = ["1.30", "1.0", "1e3", "-0", "9" * 19, "0.0000001"]
@@ -125,7 +129,9 @@ async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.Captur
 async def test_value_is_stored_with_a_type_that_the_server_accepts(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the server accepts only some types in the missing field, the value should be stored as one of them."""
+    """When a suggested kubectl fix command sets a missing field, it should store a type that the field's schema
+    accepts. For example, `1.5` becomes a string in an int-or-string field.
+    """
     properties = {
         "version": {"type": "string"},
         "size": {"type": "number"},

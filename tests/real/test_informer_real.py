@@ -83,8 +83,8 @@ def filled_in(command: str) -> str:
 async def test_invalid_nodepools_are_quarantined_until_fixed(
     core: Cluster, initial_list: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When 3 of 200 NodePools are invalid, it should sync with 197, report the 3, and add each after its fix command
-    has run.
+    """When 3 of 200 NodePools are invalid, the informer should sync with 197, report the 3, and add each after its fix
+    command has run.
     """
     if initial_list == "stream":
         await core.require_streaming_lists()

@@ -46,18 +46,22 @@ def assert_same_objects(directory: Path, files: list[bytes]) -> None:
 
 
 def test_kubectl_reads_the_same_objects(directory: Path) -> None:
-    """When the unit tests expect certain objects from a file, kubectl should read the same objects."""
+    """When the unit tests of `load_manifests` expect a file to yield a list of objects, kubectl should read the same
+    objects from that file.
+    """
     assert_same_objects(directory, [text.encode() for text in FILES])
 
 
 @pytest.mark.parametrize("case", INVALID)
 def test_kubectl_rejects_the_same_files(directory: Path, case: str) -> None:
-    """When the unit tests expect an error for a file, kubectl should reject that file too."""
+    """When the unit tests of `load_manifests` expect an error for a file, kubectl should reject that file too."""
     assert kubectl(directory, [INVALID[case][0].encode()]).returncode == 1
 
 
 def test_ambiguous_scalars_are_read_as_in_kubectl(directory: Path) -> None:
-    """When values and keys look almost like numbers, dates or booleans, it should read them as kubectl does."""
+    """When values and keys look almost like numbers, dates or booleans, `load_manifests` should read them as kubectl
+    does.
+    """
     chance = random.Random(1)
     pieces = [*"0011789._+-eExXoyNT=é", ":3", "0x", "0b1", "on", "2024-01-01", "1234567", "e1"]
     made = {"".join(chance.choices(pieces, k=chance.randint(1, 6))) for _ in range(6000)}
@@ -71,7 +75,9 @@ def test_ambiguous_scalars_are_read_as_in_kubectl(directory: Path) -> None:
 
 
 def test_anchors_and_merge_keys_are_read_as_in_kubectl(directory: Path) -> None:
-    """When mappings have anchors, merge keys and duplicate keys in any order, it should read them as kubectl does."""
+    """When mappings have anchors, merge keys and duplicate keys in any order, `load_manifests` should read them as
+    kubectl does.
+    """
     chance = random.Random(2)
     numbers = itertools.count()
 
@@ -93,7 +99,7 @@ def test_anchors_and_merge_keys_are_read_as_in_kubectl(directory: Path) -> None:
 
 
 def test_published_manifests_are_read_as_in_kubectl(directory: Path) -> None:
-    """When it reads the CRDs and objects of other projects, it should return the objects that kubectl reads."""
+    """When `load_manifests` reads other projects' published manifests, it should return the same objects as kubectl."""
     paths = sorted((shared_files() / "data").rglob("*.yaml*"))
     files = [gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes() for path in paths]
     assert_same_objects(directory, files)

@@ -93,8 +93,8 @@ async def workloads(pool: Pool) -> None:
 
 @pytest.mark.usefixtures("realapi_cluster")
 async def test_built_in_kinds_decode_as_in_the_client(core: Cluster) -> None:
-    """When each built-in kind is read with the client's class, it should quarantine nothing and return the objects that
-    the client would.
+    """When an informer decodes each built-in kind into the Kubernetes client's model class, such as `V1Pod`, it should
+    treat no object as invalid, and return objects equal to those that the client deserializes.
     """
     pool = Pool(core, await core.namespace())
     await workloads(pool)

@@ -154,8 +154,8 @@ async def ports_after_an_edit(api: Any, namespace: str, resource: Resource, make
 async def test_error_for_a_manually_edited_port_suggests_a_working_argument(
     core: Cluster, place: Place, resource, make
 ):
-    """When an apply fails because a named port was edited manually, the error should suggest an argument that works, on
-    the fake server too.
+    """When `context.apply` fails because someone edited a named port by hand, the error should suggest an argument that
+    makes the apply succeed, on both the real and the fake API server.
     """
     real = await ports_after_an_edit(core.client, place.name, resource, make)
     assert real[1:] == [[82], ["shop"]]
@@ -176,7 +176,9 @@ REFUSALS = {
 
 @pytest.mark.parametrize(("spec", "in_container", "theirs"), REFUSALS.values(), ids=REFUSALS)
 async def test_take_fields_of_is_suggested_only_if_it_helps(core: Cluster, place: Place, spec, in_container, theirs):
-    """When the server rejects an apply, it should name the earlier field manager only if taking its fields helps."""
+    """When `context.apply` gets a 422 for an object that the field manager `old` created, the error should suggest
+    `take_fields_of=['old']` only if taking over that manager's fields makes the apply succeed.
+    """
     old, new = deployment(shop(replicas=0)), deployment(shop(replicas=0))
     container(old)["livenessProbe"] = {"httpGet": {"port": 80}}
     container(new).update(in_container)
@@ -273,8 +275,8 @@ async def stamping(cluster: Cluster, namespace: str):
     ids=str,
 )
 async def test_mutating_webhook_causes_no_apply_loop(core: Cluster, place: Place, kept):
-    """When a webhook mutates every write and the Deployment controller reacts, it should apply once and still correct
-    later drift.
+    """When a webhook mutates every write and the Deployment controller reacts, the operator should apply once and still
+    correct later drift.
     """
     seen = set()
 
@@ -300,8 +302,8 @@ async def test_mutating_webhook_causes_no_apply_loop(core: Cluster, place: Place
 
 @pytest.mark.usefixtures("realapi_cluster")
 async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Cluster, place: Place):
-    """When the server prunes a patched field and a webhook mutates every write, it should eventually stop sending the
-    patch.
+    """When the server prunes a patched field and a webhook mutates every write, the operator should eventually stop
+    sending the patch.
     """
     rested = asyncio.Event()
 
@@ -317,7 +319,9 @@ async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Clust
 
 
 async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
-    """When a person widens an unowned role that has nothing but rules, it should be corrected, also after a restart."""
+    """When someone adds verbs to a role that the operator applies with `owned=False` and only a name and `rules`, the
+    operator should restore the rules, even after a restart.
+    """
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]
     widened = {"rules": [rules[0] | {"verbs": ["*"]}]}
 
@@ -343,8 +347,8 @@ async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
 
 @pytest.mark.parametrize("with_fields", [True, False])
 async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fields):
-    """When a PVC is restored from a backup, it should be owned again: at once if it has its managedFields, and
-    otherwise after the command in the error is run.
+    """When a PVC and its owner are restored from a backup, `context.apply` should set the owner reference again: at
+    once if the backup kept managedFields, and otherwise after the user runs the command shown in the error.
     """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data"}, "spec": spec}

@@ -30,8 +30,8 @@ AUTOSCALERS = Resource("autoscaling", "v2", "horizontalpodautoscalers", kind="Ho
 
 @pytest.mark.parametrize("seed", range(2, 2 + (EXAMPLES or 5)))
 async def test_skipping_no_op_writes_does_not_change_the_result(core: Cluster, seed):
-    """When writes are interleaved with other writers and restarts, it should reach the same state as if no write were
-    skipped.
+    """When an operator's writes are interleaved with other writers and restarts, skipping the writes that it predicts
+    to be no-ops should give the same objects as sending every write.
     """
     widgets = await core.widgets()
     judge = Judge(core.client, widgets, [await core.namespace(), await core.namespace()], seed)
@@ -169,8 +169,8 @@ async def namespace(core: Cluster) -> str:
 
 
 async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
-    """When the server rejects an apply with `take_fields_of`, a later apply without it should keep the other manager's
-    key.
+    """When the server rejects an apply with `take_fields_of=['person']`, that field manager should keep its fields, so
+    a later ordinary apply does not delete its ConfigMap entry.
     """
     made = {"metadata": {"name": "c"}, "data": {"mine": "1"}}
     await core.request("POST", f"{CONFIG_MAPS.path(namespace)}?fieldManager=person", made)
@@ -182,8 +182,8 @@ async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
 
 
 async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: Cluster, namespace, caplog):
-    """When the other manager used an API version that names a field differently, it should remove the field, or warn
-    and leave its ownership unchanged.
+    """When `take_fields_of` names a field manager that wrote an HPA through another API version, where the field has
+    another name, the apply should either remove the field, or log a warning and leave it with that manager.
     """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")

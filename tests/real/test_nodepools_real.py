@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 async def test_pools_are_retired_independently_across_a_restart(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When one NodePool can be drained, one is blocked by a PDB and one is invalid, it should retire each
+    """When one NodePool can be drained, one is blocked by a PDB and one is invalid, the operator should retire each
     independently, even across a restart.
     """
     program, pool, resource = example("nodepools"), Pool(core, await core.namespace()), await core.nodepools()

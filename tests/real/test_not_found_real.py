@@ -15,7 +15,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
 async def test_404_means_gone_only_for_a_missing_object(cluster: Cluster, serves_core: bool) -> None:
-    """When a real server responds with 404, it should mean "gone" for a missing object and not for an unknown path."""
+    """When a real server responds with 404, `is_gone` should return True if the object is missing, and False if the API
+    group, version or resource is unknown.
+    """
     api, widgets = await cluster.api_client(), await cluster.widgets()
     cases = {
         widgets.path("missing", "a"): True,

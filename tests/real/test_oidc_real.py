@@ -137,8 +137,8 @@ def kubeconfig(path: Path, provider: Provider, config: dict[str, Any]) -> Path:
 async def test_expired_id_token_is_refreshed_as_in_kubectl(
     name: str, certificates: dict[str, ssl.SSLContext], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the ID token has expired, it should send the refresh token and authenticate in exactly the cases in which
-    kubectl does.
+    """When the ID token has expired, the client should send the refresh token and authenticate in exactly the cases in
+    which kubectl does.
     """
     case = CASES[name]
     monkeypatch.setenv("SSL_CERT_FILE", f"{'authority' if case.system_trusts else 'stranger'}/ca.crt")
@@ -161,7 +161,9 @@ async def test_expired_id_token_is_refreshed_as_in_kubectl(
 async def test_id_token_is_refreshed_as_late_as_in_kubectl(
     certificates: dict[str, ssl.SSLContext], tmp_path: Path, seconds: int, renewals: int
 ) -> None:
-    """When the ID token is about to expire, it should be renewed as late as by kubectl."""
+    """When an OIDC ID token expires in 5 s, both our client and kubectl should refresh it. With 110 s left, neither
+    should.
+    """
     for program in (kubectl, ours):
         token = jwt(sub="me", exp=time.time() + seconds)
         async with serving(Provider(issued=[token]), certificates["good"]) as provider:
@@ -172,7 +174,9 @@ async def test_id_token_is_refreshed_as_late_as_in_kubectl(
 async def test_single_use_refresh_tokens_are_shared_with_kubectl(
     certificates: dict[str, ssl.SSLContext], tmp_path: Path
 ) -> None:
-    """When kubectl and an open client renew in turn, each should go on with the single-use token that the other has stored."""
+    """When kubectl and our client share a kubeconfig and take turns refreshing the OIDC token, each should use the
+    single-use refresh token that the other saved there.
+    """
     async with serving(Provider(lifetime=5), certificates["good"]) as provider:
         path = kubeconfig(tmp_path / "config", provider, {})
         async with connect(path) as api:

@@ -45,7 +45,9 @@ def with_some_fields(schema: Any, rng: random.Random, depth: int = 0) -> Any:
 
 @pytest.mark.parametrize("kind", [*KINDS, "typing.TypedDict"])
 def test_no_warning_for_a_partial_model(schemas, kind: str, tmp_path: Path, monkeypatch, caplog) -> None:
-    """When a generated class declares only some fields, it should read every object without a warning about spelling."""
+    """When a model class declares only some of a CRD's fields, `Reader` should decode every object without warning that
+    an attribute looks like a misspelled field name.
+    """
     for number, schema in enumerate(schemas):
         rng = random.Random(f"{number} {kind}")
         model = generated(with_some_fields(schema, rng), kind, tmp_path / f"partial_{number}.py", monkeypatch)
@@ -69,7 +71,9 @@ def siblings(schema: Any) -> Iterator[frozenset[str]]:
 
 
 def test_sibling_fields_are_not_taken_for_misspellings(schemas) -> None:
-    """When two fields are siblings in a CRD or a built-in kind, neither should count as a misspelling of the other."""
+    """When two fields have the same parent in a CRD or a built-in kind, `is_typo` should not take one name for a
+    misspelling of the other.
+    """
     from kubernetes_asyncio import client
 
     built_in = [frozenset(cls.attribute_map.values()) for cls in vars(client).values() if hasattr(cls, "attribute_map")]

@@ -50,8 +50,8 @@ async def in_a_reconcile(api, act):
 
 
 async def test_get_distinguishes_missing_invalid_and_forbidden_objects(core):
-    """When an object exists, is missing, is invalid or is forbidden, `get` should distinguish the cases, and need only
-    the Role that the fake server generates.
+    """When an object exists, is missing, is invalid or is forbidden, `context.get` should distinguish these cases, and
+    need only the RBAC permissions that `FakeApiServer.role` derives from its requests.
     """
     namespace, value = await core.namespace(), base64.b64encode(b"hunter2").decode()
     secret = {"metadata": {"name": "s", "namespace": namespace}, "data": {"password": value}}
@@ -82,7 +82,9 @@ async def test_get_distinguishes_missing_invalid_and_forbidden_objects(core):
 
 @pytest.mark.one_client
 async def test_resource_for_matches_kubectl_api_resources(core):
-    """When it is asked for each built-in kind that kubectl lists, it should return the same plural and scope."""
+    """When `resource_for` looks up a built-in kind, it should return the same plural and scope as `kubectl
+    api-resources`.
+    """
     expected = {}
     for group in ("", "apps", "batch", "networking.k8s.io", "rbac.authorization.k8s.io", "storage.k8s.io"):
         for line in (await core.kubectl("api-resources", "--no-headers", f"--api-group={group}")).splitlines():

@@ -116,8 +116,8 @@ async def started(server: OwnServer, flags: str) -> None:
 
 
 async def test_no_change_is_lost_when_the_server_is_killed(server: OwnServer, cluster: Cluster) -> None:
-    """When the server is killed and restarted while many of 5,000 objects change, it should catch up with at most one
-    relist.
+    """When the server is killed and restarted while many of 5,000 objects change, the informer should catch up with at
+    most one relist.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, MANY)
@@ -139,8 +139,8 @@ async def test_no_change_is_lost_when_the_server_is_killed(server: OwnServer, cl
 
 @pytest.mark.one_client
 async def test_informer_recovers_after_its_crd_is_recreated(cluster: Cluster) -> None:
-    """When a CRD is deleted and recreated, it should remove the old objects, report the 404 in its health, and then add
-    the new objects.
+    """When a CRD is deleted and recreated, the informer should remove the old objects, report the 404 in its health,
+    and then add the new objects.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     objects = [{"metadata": {"name": f"w{n}", "namespace": namespace}, "spec": {"n": n}} for n in range(20)]
@@ -168,8 +168,8 @@ async def test_informer_recovers_after_its_crd_is_recreated(cluster: Cluster) ->
 async def test_etcd_restore_is_detected_and_rolls_the_cache_back(
     server: OwnServer, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When etcd is restored from an older backup, it should detect that without an error from the server, and roll its
-    cache back.
+    """When etcd is restored from an older backup, the informer should detect that without an error from the server, and
+    roll its cache back.
     """
     monkeypatch.setattr(
         "informer.cache.restore_check.SILENT_SECONDS", 7.0

@@ -13,12 +13,16 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
 async def test_constants_match_discovery(core: Cluster) -> None:
-    """When a server has a stable built-in kind that can be listed, a constant should describe it, and the reverse."""
+    """When the constants in `informer.resources`, such as `PODS`, are compared with a server's discovery, they should
+    match its stable, listable built-in kinds exactly.
+    """
     await compare_with_discovery(core)
 
 
 async def test_constants_match_an_old_server(old: Cluster) -> None:
-    """When the server is old, it should serve exactly the constants that the reference lists for its version."""
+    """When a server runs an old Kubernetes version, it should serve exactly those resource constants, such as `PODS`,
+    that the API reference lists for that version.
+    """
     await compare_with_discovery(old)
 
 

@@ -58,7 +58,9 @@ async def operate(client: ApiClient, widgets: Resource, namespace: str) -> None:
 
 
 async def test_generated_role_is_sufficient_on_a_real_server(core: Cluster) -> None:
-    """When a user has only the role that the fake server wrote, the same program should do everything on a real server."""
+    """When `FakeApiServer.role` generates RBAC rules from an operator's requests, the same operator should work on a
+    real server with only those rules.
+    """
     widgets, namespace = await core.widgets(), await core.namespace()
     made = {"metadata": {"name": "w", "namespace": namespace}, "spec": {}}
     async with FakeApiServer([widgets, CONFIG_MAPS, LEASES, EVENTS]) as server, server.api_client() as client:

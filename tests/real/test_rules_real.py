@@ -157,7 +157,9 @@ async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[t
 
 
 async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When the printed command has patched the CRD, the server should reject exactly the objects that fail the checks."""
+    """When the CLI turns client-side field checks into CRD validation rules and they are installed, the server should
+    reject exactly the objects that fail those checks.
+    """
     resource = await core.widgets(schema=SCHEMA)
     rules = await printed(core, resource, *CHECKS)
     assert [line for line in rules.splitlines() if line.startswith("# Note")] == [

@@ -49,7 +49,9 @@ def depends_on_go_version(name: str, value: str) -> bool:
 
 @pytest.mark.parametrize("name", EXAMPLES)
 async def test_a_format_agrees_with_the_server(core: Cluster, name: str) -> None:
-    """When valid values are mutated, it should reject the same values as the API server."""
+    """When valid strings of an OpenAPI `format` are randomly altered, `openapi_formats.problem` should reject the same
+    strings as the API server.
+    """
     resource = await core.widgets(schema={"type": "array", "items": {"type": "string", "format": name}})
     namespace = await core.namespace()
     rng = random.Random(0)
@@ -67,7 +69,9 @@ async def test_a_format_agrees_with_the_server(core: Cluster, name: str) -> None
 
 
 async def test_root_keywords_count_the_standard_fields(core: Cluster) -> None:
-    """When the root limits its number of fields, it should count `apiVersion`, `kind` and `metadata` as the server does."""
+    """When a CRD's root schema has `minProperties` and `maxProperties`, `checks.schema` should count `apiVersion`,
+    `kind` and `metadata` as the server does.
+    """
     namespace = await core.namespace()
     resource = Resource(f"{namespace}.kube-informer.test", "v1", "widgets", kind="Widget")
     definition = crd({"type": "object"}, name=f"widgets.{resource.group}")

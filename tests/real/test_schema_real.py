@@ -71,7 +71,9 @@ def judged(check: checks.Check, resource: Resource, spec: Any) -> list[str]:
 
 
 async def test_every_schema_keyword_agrees_with_the_server(crd: Cluster) -> None:
-    """When the server and the check validate a spec, they should report the same fields for every keyword and format."""
+    """When the API server and `checks.schema` validate the same spec, they should report the same invalid fields, for
+    every OpenAPI keyword and format.
+    """
     resource = await crd.widgets(schema=SPEC_SCHEMA)
     check = checks.schema(crd_with({**SPEC_SCHEMA}))
     namespace = await crd.namespace()

@@ -218,7 +218,9 @@ async def _share(cluster: Cluster) -> None:
 
 @pytest.mark.one_client
 async def test_each_object_belongs_to_exactly_one_replica(crd: Cluster) -> None:
-    """When three processes share the work, every object should be with exactly one, also after one of them was killed."""
+    """When objects are sharded across three processes, each object should belong to exactly one process, even after a
+    process is killed.
+    """
     await _share(crd)
 
 

@@ -47,7 +47,9 @@ def _names(items: Sequence[object]) -> list[str]:
 
 
 async def test_list_returns_every_object_and_the_resource_version(cluster: Cluster) -> None:
-    """When a collection is listed, it should give every object with its identity, its bytes and the list's version."""
+    """When `ApiListerWatcher.list` is called, it should return each object with its name, UID, labels and content, and
+    the resourceVersion of the list.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     versions = await _fill(cluster, widgets, namespace, 3)
     page = await ApiListerWatcher(cluster.client, widgets).list(ListOptions())
@@ -76,7 +78,7 @@ async def test_paginated_list_is_a_consistent_snapshot(cluster: Cluster) -> None
 
 
 async def test_list_honours_the_namespace_and_selectors(cluster: Cluster) -> None:
-    """When a source has a namespace or selectors, it should list what they select."""
+    """When an `ApiListerWatcher` has a namespace or selectors, it should list only the matching objects."""
     widgets, namespace, other = await cluster.widgets(), await cluster.namespace(), await cluster.namespace()
     await _fill(cluster, widgets, namespace, 3)
     await _fill(cluster, widgets, other, 1)
@@ -141,7 +143,7 @@ async def test_watch_times_out_cleanly_with_a_newer_bookmark(cluster: Cluster) -
 
 
 async def test_unserved_resource_raises_404(cluster: Cluster) -> None:
-    """When a resource is not served, it should be an ApiError of 404, for LIST and WATCH."""
+    """When a resource is not served, both LIST and WATCH should raise an ApiError with status 404."""
     source = ApiListerWatcher(cluster.client, Resource("nobody.kube-informer.test", "v1", "things"))
     with pytest.raises(ApiError) as caught:
         await source.list(ListOptions())
@@ -153,8 +155,8 @@ async def test_unserved_resource_raises_404(cluster: Cluster) -> None:
 
 
 async def test_forbidden_request_raises_403_without_a_token_refresh(core: Cluster) -> None:
-    """When an RBAC permission is missing, it should raise a 403 that names the user and the verb, and not refresh the
-    token.
+    """When an RBAC permission is missing, `ApiListerWatcher` should raise a 403 that names the user and the verb, and
+    not refresh the token.
     """
     fetched: list[str] = []
 
@@ -173,7 +175,9 @@ async def test_forbidden_request_raises_403_without_a_token_refresh(core: Cluste
 
 
 async def test_invalid_token_raises_401_and_is_refreshed(core: Cluster) -> None:
-    """When the token is invalid, it should fetch a new token and raise a 401, and the next request should succeed."""
+    """When the token is invalid, `ApiListerWatcher` should fetch a new token and raise a 401, and the next request
+    should succeed.
+    """
     client = await core.api_client(kubeconfig=await core.account(may_read(NAMESPACES)))
     right = client.configuration.api_key["BearerToken"]
     client.configuration.api_key["BearerToken"] = "Bearer rotated-away"

@@ -16,7 +16,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 
 
 async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster) -> None:
-    """When a PDB begins to allow a disruption, the loop should resume long before the throttle's interval is over."""
+    """When a PDB begins to allow a disruption, `evict_all` from docs/throttle.md should evict the blocked pod without
+    waiting for the `EvictionThrottle` retry interval.
+    """
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
@@ -42,7 +44,9 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
 
 @pytest.mark.parametrize("page", [README, "throttle"])
 async def test_blocking_pass_skips_deleted_pods_and_requeues(core: Cluster, page: str) -> None:
-    """When pods vanish before and after a blocked one, the pass should evict the rest and requeue after the interval."""
+    """When a PDB blocks one pod and two others are deleted after being listed, the documented synchronous eviction code
+    should evict the remaining pod and ask to be requeued within 30 s.
+    """
     kubernetes = pytest.importorskip("kubernetes")
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)

@@ -33,8 +33,8 @@ async def until(condition: Callable[[], object]) -> None:
 async def test_optional_informer_tracks_crd_installation_and_removal(
     core: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a CRD is installed and deleted, it should detect both with only the permission to read that kind, and not
-    treat a 403 as an uninstalled CRD.
+    """When a CRD is installed and deleted, an optional informer should detect both with only the permission to read
+    that kind, and not treat a 403 as an uninstalled CRD.
     """
     monkeypatch.setattr("informer.client.optional.POLL_SECONDS", 1.5)
     widgets, namespace = await core.widgets(), await core.namespace()
@@ -81,7 +81,9 @@ async def test_crd_removal_is_detected_without_a_watch(core: Cluster) -> None:
 
 
 async def test_unserved_version_is_not_treated_as_an_uninstall(core: Cluster) -> None:
-    """When a CRD stops serving the watched version, it should keep its cache and still report the CRD as installed."""
+    """When a CRD stops serving the watched version, the informer should keep its cache and still report the CRD as
+    installed.
+    """
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
     await core.discovered(widgets)
@@ -97,7 +99,9 @@ async def test_unserved_version_is_not_treated_as_an_uninstall(core: Cluster) ->
 
 
 async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> None:
-    """When the RoleBinding of one namespace is late, it should hold up only that namespace."""
+    """When an informer watches two namespaces and lacks RBAC permissions in one, the controller should reconcile the
+    permitted namespace at once, and the other once its RoleBinding exists.
+    """
     early, late, runs = await core.namespace(), await core.namespace(), Calls()
     kubeconfig = await core.account()
     user = await core.kubectl(f"--kubeconfig={kubeconfig}", "auth", "whoami", "-o=jsonpath={.status.userInfo.username}")
@@ -118,8 +122,8 @@ async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> N
 
 
 async def test_unselected_object_is_finalized_only_on_request(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object stops matching the label selector, it should warn, or with `unselected=True` finalize the object,
-    even after a restart.
+    """When an object with the controller's finalizer stops matching the label selector, the controller should log a
+    warning. With `unselected=True` it should run the finalizer instead, even if the label changed before a restart.
     """
     namespace, finalized = await core.namespace(), Calls()
     role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}

@@ -179,8 +179,8 @@ async def test_server_without_an_api_group_causes_no_false_deletions(server: Own
 
 
 async def test_informer_fails_over_from_a_silent_server(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a server vanishes and its connections stay open, it should switch servers after the silence timeout, without
-    an error.
+    """When a server vanishes and its connections stay open, the informer should switch servers after the silence
+    timeout, without an error.
     """
     monkeypatch.setattr(timeouts, "WATCH_SILENCE", SILENCE)
     async with scene(server, InformerOptions()) as it:
@@ -193,7 +193,7 @@ async def test_informer_fails_over_from_a_silent_server(server: OwnServer, monke
 
 
 async def test_informer_fails_over_from_a_server_without_etcd(server: OwnServer) -> None:
-    """When a server loses etcd but keeps serving, it should switch servers once its watch times out."""
+    """When a server loses etcd but keeps serving, the informer should switch servers once its watch times out."""
     async with scene(server, InformerOptions(watch_timeout=8)) as it:
         it.second.to_etcd.vanish(it.good + 1)
         it.front.ports = [it.good]  # as a balancer that asks /readyz; the open connections stay

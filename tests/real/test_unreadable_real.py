@@ -125,7 +125,9 @@ async def test_scan_finds_the_object_that_fails_conversion(
 async def test_scan_finds_every_secret_that_cannot_be_decrypted(
     server: OwnServer, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the key of some Secrets is lost, it should name each, although the server names only the first."""
+    """When the encryption-at-rest key of several Secrets is lost, `scan` should name all of those Secrets, although the
+    server's error names only the first.
+    """
     lost = [coded(f"/registry/secrets/{key}".encode()) for key in ("default/b", "default/c", "kube-public/e")]
     async with server.cluster() as cluster:
         for name in "ad":

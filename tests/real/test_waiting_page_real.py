@@ -26,7 +26,9 @@ def in_namespace(stage: Stage, wait):
 async def test_job_wait_raises_on_failure_and_returns_on_completion(
     core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys
 ) -> None:
-    """When a Job fails and its successor completes, the blocking program should raise, and then print the time."""
+    """When a Job fails, `wait_for_migration` from docs/waiting.md should raise WaitError. When the recreated Job
+    succeeds, the function should print its completion time.
+    """
     config = pytest.importorskip("kubernetes.config")
     names = program("waiting", "wait_for_migration")
     async with staged(core_kubeconfig, nodes=1) as stage:

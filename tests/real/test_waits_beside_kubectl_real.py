@@ -441,7 +441,9 @@ def outcomes(kubeconfig: Path) -> dict[str, BaseException | None]:
 def test_wait_and_kubectl_give_the_documented_verdicts(
     name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a wait and kubectl meet the same edge case, each should give the documented verdict."""
+    """When this library and kubectl wait for the same object in an edge case, each should succeed or fail as
+    documented.
+    """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:
         raise failure

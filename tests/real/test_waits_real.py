@@ -104,7 +104,9 @@ def through(front, server: OwnServer, cluster: Cluster):
 async def test_wait_survives_a_silently_dead_connection(
     noticed_by, server: OwnServer, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the watch's connection dies silently, it should succeed on a new watch, or by the list at the timeout."""
+    """When a watch connection dies silently, a wait for a condition should still succeed: either it notices the silence
+    and watches again, or it sends a final LIST when its timeout expires.
+    """
     monkeypatch.setattr("informer.listerwatcher.timeouts.WATCH_SILENCE", 3 if noticed_by == "silence" else 3600)
     monkeypatch.setattr("informer.waits.observer.FRESH_SECONDS", 0)
     namespace = await cluster.namespace()

@@ -106,7 +106,9 @@ async def place(core: Cluster) -> Place:
 
 
 async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster: Cluster):
-    """When an object is not cached, it should learn from the server who owns the object and whether it was recreated."""
+    """When a reconcile writes an object that no informer caches, the write should still detect, from the server, that
+    the object belongs to someone else or was deleted and recreated.
+    """
     widgets, place = await cluster.widgets(), Place(cluster, await cluster.namespace())
     children = SECRETS if cluster.serves_core else await cluster.widgets()
     member = "data" if cluster.serves_core else "spec"
@@ -143,7 +145,7 @@ async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster
 
 
 async def test_orphaned_pvc_is_not_adopted_again(core: Cluster, place: Place):
-    """When the owner is deleted with --cascade=orphan during its reconcile, it should leave the PVC orphaned."""
+    """When the owner is deleted with --cascade=orphan during its reconcile, the operator should leave the PVC orphaned."""
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
         await context.apply(CLAIMS, {"metadata": {"name": "data"}, "spec": spec})
@@ -214,8 +216,8 @@ def deployment(image: str = "web:1") -> dict[str, Any]:
 
 
 async def test_apply_is_skipped_until_an_owned_field_changes(core: Cluster, place: Place):
-    """When the server normalizes values and other managers write their own fields, it should skip the apply until a
-    field that it owns changes.
+    """When the server normalizes values and other managers write their own fields, `context.apply` should skip the
+    apply until a field that it owns changes.
     """
     secret = {"metadata": {"name": "web"}, "stringData": {"a": "b"}}
     cases = [
@@ -242,8 +244,8 @@ async def test_apply_is_skipped_until_an_owned_field_changes(core: Cluster, plac
 
 
 async def test_write_fight_warning_names_the_field_and_the_other_manager(core: Cluster, place: Place, caplog):
-    """When another client keeps changing an image, it should log that field manager, the field and a working diagnostic
-    command.
+    """When another client keeps changing an image, the operator should log that field manager, the field and a working
+    diagnostic command.
     """
 
     async def reconcile(_, context):
@@ -262,8 +264,8 @@ async def test_write_fight_warning_names_the_field_and_the_other_manager(core: C
 
 
 async def test_server_warnings_are_logged_once_and_secrets_are_redacted(core: Cluster, place: Place, caplog):
-    """When the server warns about an unknown field or quotes a Secret in an error, it should log the warning once and
-    redact the Secret.
+    """When the server warns about an unknown field or quotes a Secret in an error, the operator should log the warning
+    once and redact the Secret.
     """
     await place.create(SECRETS, "s", data={"a": "aHVudGVyMg=="})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -350,8 +352,8 @@ async def test_apply_works_when_owner_reference_permissions_are_enforced(openshi
 
 
 async def test_role_with_only_the_write_verbs_is_sufficient(core: Cluster, place: Place):
-    """When the Role has only the verbs of the writes themselves, it should still handle conflicts, adoption and other
-    owners.
+    """When an operator's Role grants the verbs of its writes but no extra read permissions, the writes should still
+    handle conflicts, the adoption of existing objects, and references to other owners.
     """
     patching = {"apiGroups": ["policy"], "resources": [OWNERS.plural, f"{OWNERS.plural}/status"], "verbs": ["patch"]}
     api = await core.api_client(kubeconfig=await core.account(*OLD_RULES, patching))

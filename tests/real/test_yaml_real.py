@@ -45,7 +45,7 @@ def test_ambiguous_scalars_are_read_as_in_kubectl(file: Path, encoding: str) -> 
 
 @pytest.mark.parametrize("case", REFUSED)
 def test_kubectl_rejects_the_same_files(file: Path, case: str) -> None:
-    """When the reader rejects a file, kubectl should reject it too."""
+    """When our YAML parser rejects a file, kubectl should reject that file too."""
     with pytest.raises(subprocess.CalledProcessError) as raised:
         by_kubectl(file, f"{HEAD}- {REFUSED[case]}".encode())
     assert b"error converting YAML to JSON" in raised.value.stderr

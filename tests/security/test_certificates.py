@@ -87,7 +87,9 @@ def names(informer: SharedInformer[Any]) -> list[str]:
 @pytest.mark.long
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["TLS 1.2", "TLS 1.3"])
 async def test_informer_recovers_from_a_rejected_certificate(world: World, client: str, version: ssl.TLSVersion):
-    """When the server rejects the client certificate, it should report that, back off, and resume after a renewal."""
+    """When the server rejects the client certificate, the informer should report that, back off, and resume after a
+    renewal.
+    """
     first, second = world.old.issue("first"), world.new.issue("second")
     world.install(first)
     renew = renewing(client, world.kubeconfig)
@@ -154,7 +156,7 @@ async def refusing(context: ssl.SSLContext, port: int) -> AsyncIterator[None]:
 
 
 async def test_expired_certificate_is_reported_until_renewal(world: World, client: str):
-    """When the client certificate has expired, it should report the TLS alert, and sync after a renewal."""
+    """When the client certificate has expired, the informer should report the TLS alert, and sync after a renewal."""
     world.install(world.old.issue("late", seconds=-60.0))
     context = world.old.server_context()
     context.maximum_version = ssl.TLSVersion.TLSv1_2  # here the client reads the alert before it sends a request
@@ -175,7 +177,9 @@ async def test_expired_certificate_is_reported_until_renewal(world: World, clien
 
 
 async def test_on_unauthorized_can_renew_the_certificate(world: World, client: str):
-    """When `on_unauthorized` renews the client after a 401, it should retry with the new certificate."""
+    """When the `on_unauthorized` callback loads a new client certificate after a 401, the informers should reconnect
+    with that certificate and not relist.
+    """
     world.install(world.old.issue("first"))
     renew = renewing(client, world.kubeconfig)
     async with await open_configured(client, str(world.kubeconfig)) as api:
@@ -201,7 +205,9 @@ async def test_on_unauthorized_can_renew_the_certificate(world: World, client: s
 async def test_watch_resumes_with_a_renewed_certificate(
     world: World, client: str, put: Callable[[World, Issued], None]
 ):
-    """When a certificate is renewed while still valid, it should resume the watch with the new one and not relist."""
+    """When a certificate is renewed while still valid, the informer should resume the watch with the new one and not
+    relist.
+    """
     put(world, world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
         async with SharedInformer(ApiListerWatcher(api, PODS)) as informer:
@@ -240,7 +246,9 @@ async def one_on_its_way(api: Any) -> AsyncIterator[Callable[[Coroutine[Any, Any
 
 
 async def test_renewal_during_a_list_is_a_connection_error(world: World, client: str):
-    """When a client is renewed while a list is connecting, it should raise a connection error, and a retry succeeds."""
+    """When the client certificate is reloaded while a LIST is connecting, the LIST should fail with a connection error,
+    and a retry should succeed.
+    """
     world.install(world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
         source = ApiListerWatcher(api, PODS)
@@ -254,7 +262,9 @@ async def test_renewal_during_a_list_is_a_connection_error(world: World, client:
 
 
 async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, client: str):
-    """When a client is renewed while an eviction is connecting, it should report a transient failure and evict no pod."""
+    """When the client certificate is reloaded while an eviction is connecting, the eviction should report a transient
+    failure and leave the pod in place.
+    """
     world.install(world.old.issue("first"))
     pod = PodRef.of(world.server.get(PODS, "a"))
     async with await open_configured(client, str(world.kubeconfig)) as api:

@@ -162,7 +162,7 @@ async def follow(
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
 @pytest.mark.parametrize("judge", JUDGES)
 async def test_quarantined_secret_is_not_leaked(judge: str, resource: Resource):
-    """When any check or decoder rejects a Secret, it should reveal none of the Secret's content."""
+    """When any check or decoder rejects a Secret, the library should reveal none of the Secret's content."""
     outlet = Outlet()
     await follow(resource, outlet, JUDGES[judge], lambda _: None)
     assert not outlet.leaks
@@ -172,7 +172,9 @@ async def test_quarantined_secret_is_not_leaked(judge: str, resource: Resource):
 @pytest.mark.long
 @pytest.mark.parametrize(("verb", "answers"), [("list", LISTS), ("watch", WATCHES)], ids=["list", "watch"])
 async def test_faulty_responses_leak_neither_secrets_nor_tokens(verb: str, answers: dict[str, Fault]):
-    """When a request for Secrets gets a faulty response, it should reveal neither a Secret nor the client's token."""
+    """When a request for Secrets gets a faulty response, the library should reveal neither a Secret nor the client's
+    token.
+    """
     outlet = Outlet()
     rules = []
 
@@ -203,7 +205,9 @@ async def quote_later(*seen: object) -> None:
 
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
 async def test_callback_errors_are_logged_without_secret_values(resource: Resource):
-    """When an index function or a handler raises over a Secret, the log should say which function, and where, and no value."""
+    """When an index function or event handler raises while processing a Secret, the log should name the function and
+    the code location, but omit the exception's message and the Secret's data.
+    """
     outlet = Outlet()
     async with FakeApiServer([resource]) as server, server.api_client(token=TOKEN) as client:
         server.put_raw(resource, "stored", lambda version: to_bytes(secret("stored", version)))
@@ -228,7 +232,9 @@ async def test_callback_errors_are_logged_without_secret_values(resource: Resour
 
 
 async def test_leak_detector_finds_a_non_sensitive_value():
-    """When a resource is not sensitive, it should reveal the value, which proves that these tests can detect a leak."""
+    """When a resource is not marked as sensitive, its invalid value should appear in the output, which proves that
+    these tests can detect a leak.
+    """
     plain = Resource("example.test", "v1", "tokens", kind="Token")
     outlet = Outlet()
     async with FakeApiServer([plain]) as server, server.api_client() as client:
@@ -240,7 +246,9 @@ async def test_leak_detector_finds_a_non_sensitive_value():
 
 
 def test_reprs_and_errors_omit_the_content():
-    """When an object is shown or cannot be used, its content should not be in the text."""
+    """When a `KubeObject` for a Secret is printed or its JSON cannot be parsed, neither the repr nor the error should
+    contain the Secret's data.
+    """
     outlet = Outlet()
     raw = to_bytes(secret("a"))
     obj = KubeObject.parse(raw)

@@ -135,7 +135,9 @@ ASK: dict[str, Callable[[Any], Awaitable[None]]] = {"list": ask_list, "watch": a
 async def test_redirect_to_another_host_is_not_followed(
     client: str, code: int, verb: str, ours: FakeApiServer, theirs: Stranger
 ):
-    """When a request is redirected to another host, it should be an error that names it, and nothing be sent there."""
+    """When a request is redirected to another host, it should fail with an error that names the host, and nothing
+    should be sent to that host.
+    """
     ours.faults.add(match(verb), redirect(code, f"{theirs.url}/login?state=s3cret"))
     async with loaded(client, ours.url) as api:
         with pytest.raises(ApiError) as refused:
@@ -293,7 +295,9 @@ class PassingMore(Passing):
 
 
 async def test_wrapped_client_rejects_a_redirected_response(ours: FakeApiServer, theirs: Stranger):
-    """When a client is wrapped, it should reject a redirected response, and not follow it if `rest_client` is exposed."""
+    """When the API client is inside a user's wrapper object, a redirected LIST or eviction should fail. If the wrapper
+    exposes `rest_client`, the redirect's target should also receive no request.
+    """
     ours.faults.add(match(), redirect(302, theirs.url), times=None)
     pod = PodRef(name="a", namespace="default", uid="u")
     async with loaded("kubernetes_asyncio", ours.url) as api:
@@ -320,7 +324,9 @@ async def test_wrapped_client_rejects_a_redirected_response(ours: FakeApiServer,
     ],
 )
 async def test_redirect_error_names_only_the_origin(location: str, shown: str, ours: FakeApiServer):
-    """When a redirect leads anywhere, within its host as well, the error should name scheme, host and port, and no more."""
+    """When a request is redirected, even to the same host, the error should show only the target's scheme, host and
+    port, because the rest of the URL may contain a secret.
+    """
     ours.create(PODS, {"metadata": {"name": "a"}})
     ours.faults.add(match("list"), redirect(302, location))
     async with loaded("kubernetes_asyncio", ours.url) as api:
@@ -345,7 +351,9 @@ async def test_no_connection_is_left_behind(ours: FakeApiServer):
 
 
 async def test_callers_own_requests_still_follow_redirects(ours: FakeApiServer):
-    """When a program uses the session for itself, redirects should be followed there as before."""
+    """When an application sends its own request through the aiohttp session that it shares with the library, that
+    request should still follow redirects.
+    """
     ours.create(PODS, {"metadata": {"name": "a"}})
     async with loaded("kubernetes_asyncio", ours.url) as api:
         await ask_list(api)
@@ -357,7 +365,9 @@ async def test_callers_own_requests_still_follow_redirects(ours: FakeApiServer):
 
 
 async def test_an_informer_stays_with_its_server(ours: FakeApiServer):
-    """When a server redirects everything for a while, nothing of the other host should reach the store, then or later."""
+    """When the API server temporarily redirects all requests to another server, the informer should send nothing there,
+    and afterwards cache only the objects of its own server.
+    """
     async with FakeApiServer([PODS]) as theirs, ours.api_client(token=TOKEN) as client:
         theirs.create(PODS, {"metadata": {"name": "theirs", "namespace": "default"}})
         ours.create(PODS, {"metadata": {"name": "ours", "namespace": "default"}})

@@ -91,7 +91,9 @@ LISTS = {
 
 @pytest.mark.parametrize("answer", LISTS)
 async def test_endless_list_response_is_cut_off(answer: str):
-    """When a LIST never ends, in whatever part, it should be an error after a bounded number of bytes."""
+    """When the headers or the body of a LIST response never end, the client should raise ApiError after reading a
+    bounded number of bytes.
+    """
     if answer == "headers" and Version(aiohttp.__version__) < Version("3.13.4"):
         pytest.skip("aiohttp before 3.13.4 reads any number of headers")
     endless = Endless(*LISTS[answer])
@@ -109,7 +111,7 @@ async def test_endless_list_response_is_cut_off(answer: str):
     ids=["an object", "no event"],
 )
 async def test_endless_watch_line_is_cut_off(begin: bytes, again: bytes):
-    """When a line of a watch never ends, it should be an error near `max_object_bytes`."""
+    """When a line in a watch stream never ends, the watch should fail after reading about `max_object_bytes`."""
     endless = Endless(begin, again)
     async with endless.source(max_object_bytes=MIB) as source:
         with pytest.raises(ItemTooLargeError):
@@ -158,7 +160,9 @@ async def test_errors_do_not_retain_response_bodies():
 
 
 async def test_list_at_the_size_limit_is_accepted():
-    """When a page is as large as it may be, it should be read."""
+    """When a LIST response has exactly the maximum size, `PAGE_BYTES`, it should be accepted. One byte more should
+    raise ApiError.
+    """
     body = page(*({"metadata": {"name": f"p{n}", "namespace": "b", "resourceVersion": "1"}} for n in range(100)))
     async with FakeApiServer([PODS]) as server, server.api_client() as client:
         server.faults.add(match("list"), faults.Answer(200, body), times=2)

@@ -140,7 +140,9 @@ async def test_failed_renewal_does_not_log_the_token(url: str, caplog: pytest.Lo
 
 
 async def test_custom_client_error_keeps_its_location() -> None:
-    """When a custom client raises, it should still show where, and keep the traceback of an exception being handled."""
+    """When a user's own API client raises, the traceback should still show the line that raised. An outer exception
+    that is being handled should keep its traceback too.
+    """
 
     class Client:
         async def call_api(self, *_: Any, **__: Any) -> None:

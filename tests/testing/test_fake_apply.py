@@ -101,7 +101,9 @@ async def test_apply_replaces_a_map_with_a_list(http: Http):
 
 
 async def test_conflicts_list_leaf_fields_before_nested_fields(http: Http):
-    """When there are several conflicts, those of a level should come before those below it, as on a real server."""
+    """When a server-side apply has several conflicts, the error should list `.spec.nodeName` before the more deeply
+    nested `.spec.affinity.inner`, as a real server does.
+    """
     path = "/api/v1/namespaces/default/pods/p"
 
     def pod(value: str) -> dict[str, Any]:

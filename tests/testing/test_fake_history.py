@@ -36,7 +36,9 @@ def play(operations: list[tuple[str, bool, int]]) -> tuple[History, list[list[di
 
 @given(OPERATIONS)
 def test_every_version_can_be_reconstructed(operations: list[tuple[str, bool, int]]):
-    """When nothing is compacted, the state at each version should be what it was."""
+    """When the fake server's history has not been compacted, it should reproduce the objects as they were at each
+    earlier resourceVersion.
+    """
     history, states = play(operations)
     assert history.version == len(states) - 1
     for version, state in enumerate(states):
@@ -45,7 +47,9 @@ def test_every_version_can_be_reconstructed(operations: list[tuple[str, bool, in
 
 @given(OPERATIONS)
 def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, bool, int]]):
-    """When the log is replayed from the state at any version, it should yield the current state."""
+    """When the changes recorded since any resourceVersion are replayed on the objects of that version, the result
+    should equal the fake server's current objects.
+    """
     history, states = play(operations)
     for version, state in enumerate(states):
         for table, objects in zip(history.tables, state, strict=True):
@@ -61,7 +65,9 @@ def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, 
 
 @given(OPERATIONS, st.data())
 def test_versions_after_a_compaction_can_be_restored(operations: list[tuple[str, bool, int]], data: st.DataObject):
-    """When the history is compacted, the remaining versions should be restorable, and future ones be rejected."""
+    """When the fake server's history is compacted, `restore` should still roll back to any remaining resourceVersion,
+    and raise ValueError for a future resourceVersion.
+    """
     history, states = play(operations)
     floor = data.draw(st.integers(0, history.version))
     history.compact(floor)
@@ -152,7 +158,7 @@ def test_merge_patch_matches_the_rfc_examples(target, patch, expected):
     ],
 )
 def test_json_patch_matches_the_api_server(target, steps, expected):
-    """When operations are applied, the result should be the API server's, and the target stay as it was."""
+    """When `json_patch` applies operations, it should return what the API server would, without modifying its input."""
     before = json.dumps(target)
     assert json_patch(target, steps) == expected
     assert json.dumps(target) == before
@@ -179,7 +185,7 @@ def test_json_patch_matches_the_api_server(target, steps, expected):
     ],
 )
 def test_failed_json_patch_leaves_the_target_unchanged(step):
-    """When an operation cannot be applied, it should raise and leave the target as it was."""
+    """When a JSON Patch operation cannot be applied, `json_patch` should raise without modifying its input."""
     target = {"a": 1, "l": [1]}
     with pytest.raises(PatchError):
         json_patch(target, [{"op": "add", "path": "/l/-", "value": 9}, step])

@@ -15,7 +15,9 @@ def names(body: dict) -> list[str]:
 
 
 async def test_list_has_the_servers_shape(server: FakeApiServer, http: Http):
-    """When custom resources are listed, the response should have the list's kind, its versions and whole items."""
+    """When custom resources are listed, the response should have the list's kind, apiVersion and resourceVersion, and
+    the complete objects.
+    """
     created = server.create(WIDGETS, widget("a", tier="x"))
     status, body = await http("GET", PATH)
     assert status == 200

@@ -19,7 +19,9 @@ PATH = "/apis/example.test/v1/namespaces/team-a/widgets"
 
 
 async def test_role_grants_exactly_the_requested_verbs(server: FakeApiServer, http: Http):
-    """When a program has run, the role should allow each of its verbs, on the subresource it was for, and nothing else."""
+    """When a client has sent requests, `FakeApiServer.role` should return a ClusterRole that grants exactly the verbs
+    that they need, for each resource and subresource.
+    """
     server.add_resource(LEASES)
     server.create(WIDGETS, widget("a"))  # by the test
     await http("GET", "/apis/example.test/v1")
@@ -42,7 +44,9 @@ async def test_role_grants_exactly_the_requested_verbs(server: FakeApiServer, ht
 
 
 async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer, http: Http):
-    """When an apply creates an object, the role should grant `create` as well as `patch`, and otherwise only `patch`."""
+    """When an apply creates an object, `FakeApiServer.role` should grant `create` and `patch`, and otherwise only
+    `patch`.
+    """
     server.create(WIDGETS, widget("b"))
     kind = "application/apply-patch+yaml"
     await http("PATCH", f"{PATH}/b", widget("b"), kind=kind, fieldManager="m")
@@ -52,7 +56,7 @@ async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer
 
 
 async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiServer, http: Http):
-    """When a program has only created a Lease and an Event, the role should also grant their later updates."""
+    """When a client has only created a Lease and an Event, `FakeApiServer.role` should also grant their later updates."""
     server.add_resource(LEASES)
     server.add_resource(EVENTS)
     await http("POST", "/apis/coordination.k8s.io/v1/namespaces/ops/leases", {"metadata": {"name": "x"}})
@@ -73,7 +77,9 @@ async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServ
 
 
 async def test_namespaced_role_covers_the_lease_of_a_deployment():
-    """When a FakeDeployment has run, a Role in any namespace should cover its Lease, but no other Lease in `default`."""
+    """When an operator has run in a `FakeDeployment`, `role(namespace="team-a")` should cover its leader election
+    Lease, but raise ValueError once the operator also watches Leases in `default`.
+    """
 
     async def operate(manager):
         async with manager:
@@ -95,7 +101,7 @@ async def test_namespaced_role_covers_the_lease_of_a_deployment():
 
 
 async def test_role_always_covers_the_events_of_a_manager(server: FakeApiServer):
-    """When a `Manager` has run without recording an Event, the role should still allow recording Events."""
+    """When a `Manager` has run without recording an Event, `FakeApiServer.role` should still allow recording Events."""
     async with managing(server.api_client()) as manager:
         await manager.factory.informer(WIDGETS, namespace="team-a").wait_for_sync()
     for role in (server.role("x"), server.role("x", namespace="team-a")):

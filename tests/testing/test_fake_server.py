@@ -50,7 +50,7 @@ async def test_requests_are_recorded(server: FakeApiServer, http: Http):
 
 @pytest.mark.parametrize("value", ["1", "true", "True", "t"])
 async def test_watch_parameter_accepts_go_spellings_of_true(server: FakeApiServer, http: Http, value: str):
-    """When watch is any of Go's spellings of true, it should be a watch."""
+    """When the `watch` query parameter has any value that Go parses as true, the server should start a watch."""
     async with http.session.get(PATH, params={"watch": value, "timeoutSeconds": "1"}) as answer:
         assert await answer.read() == b""
     assert (len(server.watches()), len(server.lists())) == (1, 0)

@@ -17,7 +17,9 @@ MERGE = "application/merge-patch+json"
 
 
 async def test_scale_and_log_are_served_and_appear_in_the_role(server: FakeApiServer):
-    """When a program scales a Deployment and reads a log, it should be served, and the role should allow both."""
+    """When a client scales a Deployment and reads a pod's log, the fake server should serve both requests, and the RBAC
+    role that it generates should allow both.
+    """
     server.add_resource(DEPLOYMENTS)
     server.create(DEPLOYMENTS, {"metadata": {"name": "d"}, "spec": {"replicas": 1}})
     server.create(PODS, {"metadata": {"name": "p"}, "spec": {"nodeName": "n"}})

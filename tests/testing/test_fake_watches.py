@@ -153,7 +153,9 @@ async def test_compaction_expires_only_watches_that_are_behind(server: FakeApiSe
 
 
 async def test_streaming_list_sends_objects_then_the_end_bookmark(server: FakeApiServer, http: Http):
-    """When a streaming list is asked for, it should send all objects, the marked bookmark, and then live events."""
+    """When a client requests a streaming list, the server should send all objects, the initial-events-end bookmark, and
+    then live events.
+    """
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b"))
     async with http.watch(**STREAM, timeoutSeconds="1") as answer:

@@ -500,7 +500,9 @@ async def test_malformed_metadata_is_always_rejected(server: FakeApiServer, http
 async def test_direct_writes_accept_metadata_that_http_rejects(
     server: FakeApiServer, http: Http, meta: dict, status: int
 ):
-    """When a test stores abbreviated or broken metadata, a client should be able to patch that object, but not to create it."""
+    """When metadata is invalid, such as an owner reference without a name, a POST should be rejected. A direct
+    `server.create` call should store the object anyway, and a client should then be able to patch it.
+    """
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == status
     server.create(PODS, pod)
@@ -521,7 +523,9 @@ async def test_direct_writes_accept_metadata_that_http_rejects(
     ],
 )
 def test_kind_and_scope_are_derived_from_the_resource_name(name: str, kind: str, namespace: str | None):
-    """When a resource is given by name only, it should get its built-in kind and scope, or its singular as kind."""
+    """When `FakeCluster` is given only a resource name such as `configmaps.v1`, it should use the built-in kind and
+    scope, or else derive the kind from the plural.
+    """
     resource = Resource.parse(name)
     made = FakeCluster([resource]).create(resource, {"metadata": {"name": "a"}})
     assert (made["kind"], made["metadata"].get("namespace")) == (kind, namespace)

@@ -20,7 +20,9 @@ def loop_time() -> float:
 
 
 async def test_rules_apply_in_order(server: FakeApiServer, http: Http):
-    """When several rules match, they should apply one after another, and then the server should respond normally."""
+    """When several fault injection rules match, successive requests should use them up in the order they were added,
+    and then the server should respond normally.
+    """
     server.faults.add(GET_LIST, faults.status_answer(429, "TooManyRequests", "slow down", retry_after=7))
     passed = server.faults.add(GET_LIST, faults.Pass())
     server.faults.add(GET_LIST, faults.Answer(503, "<html>", content_type="text/html"), times=2)
@@ -30,7 +32,9 @@ async def test_rules_apply_in_order(server: FakeApiServer, http: Http):
 
 
 async def test_unlimited_rule_applies_until_removed(server: FakeApiServer, http: Http):
-    """When a rule has `times=None`, it should apply until it is removed or all rules are cleared."""
+    """When a fault is added with `times=None`, it should affect every matching request until `faults.remove` or
+    `faults.clear` is called.
+    """
     rule = server.faults.add(match(), faults.Answer(500, "x", content_type="text/plain"), times=None)
     server.faults.add(match("get"), faults.Answer(501, "x", content_type="text/plain"), times=None)
     assert [(await http("GET", PATH))[0] for _ in range(3)] == [500] * 3
@@ -58,7 +62,9 @@ async def test_unlimited_rule_applies_until_removed(server: FakeApiServer, http:
     ],
 )
 async def test_rule_applies_only_if_all_criteria_match(server: FakeApiServer, http: Http, rule, hit: bool):
-    """When a request arrives, a rule should apply only if the request satisfies all its criteria."""
+    """When a fault is added with `match(...)`, it should affect only requests that meet all the criteria, such as verb,
+    resource and namespace.
+    """
     server.faults.add(rule, faults.Answer(418, "x", content_type="text/plain"))
     status, _ = await http("GET", "/apis/example.test/v1/namespaces/team-a/widgets", limit="5")
     assert (status == 418) is hit
@@ -140,7 +146,9 @@ async def test_no_answer_makes_the_client_time_out(server: FakeApiServer, http: 
 
 @pytest.mark.parametrize("then", list(End))
 async def test_cut_after_lines_sends_exactly_those_events(server: FakeApiServer, http: Http, then: End):
-    """When a watch is cut after two events, exactly two should arrive, and then the chosen end."""
+    """When a watch has the fault `Cut(after_lines=2)`, exactly two events should arrive, and the connection should then
+    close, stall or break as the `then` argument says.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     server.faults.add(GET_WATCH, faults.Cut(after_lines=2, then=then))
@@ -217,7 +225,9 @@ async def test_delay_postpones_the_normal_response(server: FakeApiServer, http: 
 
 
 async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
-    """When faults are combined, each should have its effect; the first is nearest to the client."""
+    """When one watch has the faults `Delay`, `DropEvents` and `Cut`, all three should take effect, each acting on the
+    output of the next. `Cut` therefore also counts the event that is then dropped.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     server.faults.add(

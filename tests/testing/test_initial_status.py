@@ -13,14 +13,18 @@ PENDING = {"phase": "Pending", "qosClass": "BestEffort"}
 
 @pytest.mark.parametrize(("options", "status"), [({}, None), ({"initial_status": True}, PENDING)])
 async def test_async_server_adds_no_status_by_default(options, status):
-    """When a server is started with `async with`, a new pod should get a status only on request."""
+    """When `FakeApiServer` is started with `async with`, a new pod should get a Pending status only with
+    `initial_status=True`.
+    """
     async with FakeApiServer([PODS], **options) as server:
         assert server.create(PODS, NEW).get("status") == status
 
 
 @pytest.mark.parametrize(("options", "status"), [({}, PENDING), ({"initial_status": False}, None)])
 def test_threaded_server_adds_a_status_by_default(options, status):
-    """When a server is started with `with`, a new pod should get a status unless that is turned off."""
+    """When `FakeApiServer` is started with a plain `with`, a new pod should get a Pending status unless
+    `initial_status=False` is given.
+    """
     with FakeApiServer([PODS], **options) as server:
         assert server.create(PODS, NEW).get("status") == status
 
@@ -36,5 +40,7 @@ def test_threaded_server_adds_a_status_by_default(options, status):
     ],
 )
 def test_direct_create_keeps_its_status_and_accepts_a_malformed_spec(resource, content, status):
-    """When a test stores an object, its own status should be kept, and a malformed spec should be accepted."""
+    """When `server.create` is called on a server with `initial_status=True`, it should keep a status that the object
+    already has, and accept a malformed spec such as a string.
+    """
     assert FakeApiServer([resource], initial_status=True).create(resource, NEW | content).get("status") == status

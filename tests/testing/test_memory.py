@@ -68,7 +68,9 @@ async def test_list_returns_items_and_records_the_call(source: FakeListerWatcher
 
 
 async def test_pages_come_from_one_snapshot_until_it_expires(source: FakeListerWatcher):
-    """When a limit is given, pages should come from one snapshot, and an expired token be 410."""
+    """When `FakeListerWatcher.list` is paginated, all pages should come from one snapshot. After a compaction, the
+    continue token should raise an ApiError with `expired` set.
+    """
     for name in "abc":
         source.create(name)
     version = source.cluster.resource_version
@@ -133,7 +135,9 @@ async def test_leaving_a_selector_is_delivered_as_a_deletion():
 
 
 async def test_streaming_list_delivers_objects_then_the_end_bookmark(source: FakeListerWatcher):
-    """When initial events are asked for, they should come first and end with the marked bookmark."""
+    """When a watch has `send_initial_events=True`, it should deliver the existing objects, the initial-events-end
+    bookmark, and then later changes.
+    """
     source.create("a")
     options = WatchOptions(resource_version="", timeout=5, send_initial_events=True)
     async with source.watch(options) as events:
@@ -209,7 +213,9 @@ async def test_compaction_expires_older_watches(source: FakeListerWatcher):
 
 
 async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: FakeListerWatcher):
-    """When an object has no name or `withhold` selects it, it should be counted or delivered as `Withheld`."""
+    """When an object has no name, `FakeListerWatcher` should only count it as `unidentifiable`. When the `withhold`
+    callback quarantines an object, a `Withheld` placeholder should be delivered in its place.
+    """
     source.create("a")
     source.create("b")
     source.cluster.put_raw(WIDGETS, "c", b'{"metadata":{}}')
@@ -234,7 +240,7 @@ async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: F
 
 
 async def test_cluster_scoped_keys_are_plain_names():
-    """When the resource has no namespaces, keys should be plain names."""
+    """When a resource is cluster-scoped, the key of each object should be `name` instead of `namespace/name`."""
     source = FakeListerWatcher(CLUSTERS)
     source.create("a")
     source.update("a", {"n": 2})
@@ -307,7 +313,7 @@ def test_list_and_watch_lead_to_the_servers_state(before, after, limit):
 
 
 async def test_writes_default_to_the_namespace_of_the_source() -> None:
-    """When a source watches one namespace, its write methods should default to that namespace."""
+    """When a `FakeListerWatcher` is limited to one namespace, its write methods should default to that namespace."""
     source = FakeListerWatcher(WIDGETS, namespace="shop")
     assert source.create("a").key == "shop/a"
     assert source.update("a", {"size": 2}).key == "shop/a"

@@ -21,7 +21,9 @@ import informer.testing
     ],
 )
 def test_import_loads_no_unneeded_module(statement: str, absent: list[str]):
-    """When a part is imported, it should not load what only other parts need."""
+    """When a module is imported, it should not load dependencies that it does not need. For example, `import
+    informer.testing` should not load aiohttp.
+    """
     code = f"{statement}; import sys; print([name for name in {absent!r} if name in sys.modules])"
     root = Path(informer.testing.__file__).parents[2]
     done = subprocess.run(

@@ -48,7 +48,9 @@ def test_concurrent_writes_reach_a_watch_in_order(threaded):
 
 
 def test_watch_controls_work_from_another_thread(threaded):
-    """When the test drops an event and expires an idle watch, the watch should act on that without other activity."""
+    """When a test calls `drop_events` and `expire_watches` on a server that runs in another thread, an open watch
+    should omit the dropped event and end with a 410.
+    """
     with connection(threaded) as client:
         client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
         watch = client.getresponse()
@@ -89,7 +91,9 @@ def test_fault_can_call_the_server_without_deadlock(threaded):
 
 
 def test_removing_a_rule_during_a_request_skips_no_other(threaded):
-    """When a rule is removed while the server looks for a fault, the next rule should not be skipped."""
+    """When a fault injection rule is removed while the server is matching a request against it, the next rule should
+    still apply to that request.
+    """
     first = threaded.faults.add(match(when=lambda _: bool(threaded.faults.remove(first))), faults.Pass())
     threaded.faults.add(match("list"), faults.Answer(503))
     assert status_of_a_list(threaded) == 503

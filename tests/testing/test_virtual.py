@@ -56,7 +56,7 @@ def test_timers_fire_in_order(delays: list[float]):
 
 
 async def test_timeouts_and_clock_share_one_time():
-    """When a timeout runs out, it should do so at its virtual moment."""
+    """When `asyncio.timeout(30)` expires, the virtual clock should have advanced by exactly 30 s."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(30):
             await asyncio.Event().wait()
@@ -109,7 +109,7 @@ async def test_sockets_work_across_virtual_time():
 
 
 async def test_time_stands_still_while_a_job_runs():
-    """When a thread works, timers should wait for it."""
+    """When an `asyncio.to_thread` call is running, the virtual clock should not advance until the call has finished."""
     release = threading.Event()
     job = asyncio.create_task(asyncio.to_thread(release.wait))
     timer = asyncio.create_task(asyncio.sleep(1))
@@ -122,7 +122,9 @@ async def test_time_stands_still_while_a_job_runs():
 
 
 async def test_time_stands_still_for_a_cancelled_waiter_until_the_thread_is_done():
-    """When the awaiter is cancelled but its thread goes on, time should still wait for the thread."""
+    """When a task that awaits `asyncio.to_thread` is cancelled, the virtual clock should still wait for the thread to
+    finish.
+    """
     release, finished = threading.Event(), threading.Event()
     started = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -182,7 +184,9 @@ def test_deadlock_names_the_waiting_tasks():
 
 
 def test_deadlock_is_seen_with_an_idle_server():
-    """When only a listening socket is left, it should still be called a deadlock."""
+    """When the only task waits on a listening socket that nobody connects to, `VirtualTimeLoop` should raise
+    DeadlockError.
+    """
 
     async def main() -> None:
         async with await asyncio.start_server(lambda _r, _w: None, "127.0.0.1", 0) as server:
