@@ -74,7 +74,7 @@ def test_wrong_result_of_a_check_quarantines_the_object(answer):
     """When a check returns something other than problems, it should treat the object as invalid, and name the check."""
     (problem,) = Validator([lambda obj: answer], None)(BAD)[1]
     assert problem.path == ()
-    assert "test_check_that_answers_nonsense" in problem.reason
+    assert "test_wrong_result_of_a_check_quarantines_the_object" in problem.reason
 
 
 @pytest.mark.parametrize("path", ["spec.size", ("spec", None), ("spec", 1.5), (b"spec",), ("spec", ["size"])], ids=repr)
