@@ -57,7 +57,7 @@ class EvictionMetrics:
         )
         self._throttled = Counter(
             "eviction_throttled",
-            "How often the evictions of a node were postponed without a request, for example to back off after a rejection.",
+            "How often the evictions of a node were postponed instead of being sent to the API server, for example to back off after a rejection.",
             ["reason"],
             registry=registry,
         )
@@ -136,6 +136,6 @@ class _Gauges:
         )
         yield GaugeMetricFamily(
             "eviction_oldest_block_seconds",
-            "How long evictions have been rejected for the node, PodDisruptionBudget or pod that has been blocked the longest.",
+            "The number of seconds since the first rejection of the eviction that has been blocked the longest.",
             value=oldest,
         )

@@ -170,7 +170,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Counter(
                 "informer_writes",
-                "Writes that reconciles requested, by outcome: sent to the API server, refused by it, or skipped as a no-op.",
+                "Writes that reconciles requested, by outcome: sent (the API server accepted it), refused (it failed), or skipped (it was a no-op).",
                 ["manager", "resource", "verb", "outcome"],
                 registry=registry,
             ),
