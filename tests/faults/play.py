@@ -594,8 +594,11 @@ class Play:
         wrong = {key for key in store.keys() | good.keys() if store.get(key) != good.get(key)}
         held = {entry.key for entry in lister.withheld()}
         found = []
-        if self.informer.health.state != "live":
-            found.append(f"health is {self.informer.health.state}")
+        health = self.informer.health
+        # An informer reports `failing` by design while all of its several objects are invalid.
+        all_invalid = not good and len(bad) > 1 and health.all_withheld and not health.consecutive_failures
+        if health.state != ("failing" if all_invalid else "live"):
+            found.append(f"health is {health.state}")
         if wrong:
             found.append(f"the store is wrong about {sorted(wrong)}")
         if held != bad:

@@ -205,6 +205,7 @@ UNMARKED = [
 @example(Mode(), BAD_AND_LISTED)
 @example(Mode(), UNSEEN_LIFE)
 @example(Mode(), MENDED)
+@example(Mode(), [Step("put", ("a", "bad")), Step("remove", ("b",)), Step("put", ("b", "bad"))])
 @example(Mode(), ASKED)
 @example(Mode(), [Step("wait", (0.5,)), Step("convert")])
 @example(Mode(page_size=1), PAGES)
