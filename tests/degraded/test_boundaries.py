@@ -1,12 +1,13 @@
 """The degraded mode at the edges of its limits, and the details of its messages."""
 
+import asyncio
 import logging
 import math
 
 import pytest
 from attrs import frozen
 
-from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quarantine, checks, scan
+from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quarantine, WatchOptions, checks, scan
 from informer.core.errors import AnswerTooLargeError
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.degraded.validator import Validator
@@ -190,3 +191,26 @@ def test_error_about_a_non_function_gives_an_example_for_its_argument(arguments,
     """
     with pytest.raises(TypeError, match=example):
         DegradedListerWatcher(Scripted(), **arguments)
+
+
+async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(caplog):
+    """When a check's field path has a typo, so that every object passes, it should warn with the likely spelling."""
+    await listed(widget("a", spec={"drainTimeout": "1"}), checks=[checks.duration("spec.drainTimout")])
+    (message,) = caplog.messages
+    assert message.endswith("there is 'drainTimeout'")
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"), [(asyncio.CancelledError, "were cancelled from outside"), (RuntimeError, "have failed")]
+)
+async def test_stopped_reminder_task_is_reported_with_its_cause(error, cause):
+    """When the task that repeats the log lines of invalid objects ends, it should say whether it was cancelled or failed."""
+
+    class Interrupted(Quarantine):
+        async def remind(self):
+            raise error
+
+    wrapper = DegradedListerWatcher(Scripted(), checks=CHECKS, quarantine=Interrupted())
+    async with wrapper.watch(WatchOptions(resource_version="1")):
+        await asyncio.sleep(1)
+    assert str(wrapper.quarantine.failure).endswith(cause)
