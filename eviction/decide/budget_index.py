@@ -90,7 +90,10 @@ class BudgetIndex:
     The index never relies on its cache alone. Every `probe_every` seconds, one pod of each blocking PDB is tried,
     with the pods taking turns. If that eviction succeeds, the other pods are tried too. So even if the PDB watch
     stops working, no pod waits for longer than one interval. The exception is a pod that several PDBs select, which
-    can wait for the throttle's `max_interval`.
+    can wait for the throttle's `max_interval`. A longer `probe_every`, or the throttle's backoff, extends the wait.
+
+    An eviction that times out or gets a 5xx may have used up a disruption. If that was the PDB's last one, the
+    node's other pods under that PDB are skipped and reported as blocked by it, and the node waits for a full interval.
 
     A rejected eviction can have a useful side effect: KubeVirt's webhook, for example, starts a live migration. For
     that reason, if a PDB requires all of its pods to be healthy, each of those pods is tried once immediately, and
@@ -101,7 +104,8 @@ class BudgetIndex:
     Args:
         throttle: The throttle whose keys the index releases. The index uses its clock too.
         wake: A function that is called with each released key. It should add the key to your work queue.
-        probe_every: How many seconds a PDB's cached status is trusted. The default is the throttle's interval.
+        probe_every: How many seconds a PDB's cached status is trusted. The default is the throttle's interval. A
+            shorter time does not shorten a node's delay after the API server has rejected one of its evictions.
         metrics: The metrics in which releases are recorded, to measure how quickly drains resume.
 
     Raises:

@@ -125,7 +125,7 @@ class Permit:
     rejection that makes the key wait, or leave the block.
 
     A permit expires after 120 seconds, or after the throttle's interval if that is longer. Once the throttle has
-    issued a newer permit for the key, reports on the expired permit no longer affect that key.
+    dropped the key or issued a newer permit for it, reports on the expired permit no longer affect that key.
     """
 
     _entry: _Entry

@@ -122,7 +122,8 @@ async def evict(
             updates of a PodDisruptionBudget.
         dry_run: Ask whether the eviction would be allowed, without evicting the pod or using up an allowed
             disruption.
-        grace_period: The termination grace period in seconds. The default is the pod's own.
+        grace_period: The termination grace period in seconds. The default is the pod's own. Unlike in `drain`, 0
+            force-deletes the pod, without waiting for its containers to stop.
 
     Returns:
         The outcome. A rejection is returned rather than raised. A timeout or a broken connection is returned as a
@@ -182,7 +183,8 @@ async def evict_node(
             node is released as soon as a budget allows a disruption again.
         concurrency: The maximum number of concurrent requests.
         metrics: The metrics in which to record the attempts.
-        grace_period: The termination grace period in seconds. The default is each pod's own.
+        grace_period: The termination grace period in seconds. The default is each pod's own. Unlike in `drain`, 0
+            force-deletes the pod, without waiting for its containers to stop.
 
     Returns:
         The result for each pod, and when to call this function again.
