@@ -144,6 +144,8 @@ class Lines:
     _hint: str = ""
     _bad: set[str] = field(factory=set, init=False)
     _ended: set[str] = field(factory=set, init=False)
+    # The quarantine can report a deletion before the stream of changes has delivered the object.
+    _deleted_early: set[tuple[str, str]] = field(factory=set, init=False)
 
     def change(self, change: Change[KubeObject]) -> None:
         """Print a change of the cache."""
@@ -166,10 +168,12 @@ class Lines:
 
     def transition(self, change: QuarantineChange) -> None:
         """Print the deletion of a quarantined object. The cache reports none if the object was never valid."""
-        if change.transition is Transition.DELETED and change.entry.key in self._bad:
-            self._bad.discard(change.entry.key)
-            self._ended.add(change.entry.key)
-            self._say("changed", "DELETED", change.entry.key, "it was quarantined")
+        if change.transition is not Transition.DELETED:
+            return
+        if change.entry.key in self._bad:
+            self._deleted(change.entry.key)
+        else:
+            self._deleted_early.add((change.entry.key, change.entry.resource_version))
 
     def health(self, health: Health) -> None:
         """Print a change of the informer's health."""
@@ -186,6 +190,14 @@ class Lines:
             print(f"         {self._style('dim', self._hint)}", flush=True)
         for command in commands:
             print(f"         {self._style('dim', f'$ {command}')}", flush=True)
+        if (version := (entry.key, entry.resource_version)) in self._deleted_early:
+            self._deleted_early.remove(version)
+            self._deleted(entry.key)
+
+    def _deleted(self, key: str) -> None:
+        self._bad.discard(key)
+        self._ended.add(key)
+        self._say("changed", "DELETED", key, "it was quarantined")
 
     def _say(self, role: str, label: str, what: str, more: str = "") -> None:
         now = datetime.now().astimezone().strftime("%H:%M:%S")

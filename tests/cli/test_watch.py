@@ -96,6 +96,24 @@ async def test_deletion_of_a_quarantined_object_is_printed_once(
         assert await screen.lines() == ["DELETED     clusters/a"]
 
 
+@pytest.mark.parametrize("once_good", [False, True])
+async def test_deletion_right_after_the_quarantine_is_printed_once(
+    server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool
+) -> None:
+    """When an invalid object is deleted before its line is printed, it should print the deletion after that line, and
+    not report a new object of the same name as recovered.
+    """
+    async with watching(server, capsys) as screen:
+        await screen.lines()
+        server.create(NODEPOOLS, pool("a", "1m" if once_good else "1"))
+        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
+        server.delete(NODEPOOLS, "a", namespace="clusters")
+        labels = [line.split()[0] for line in await screen.lines()]
+        assert labels == ["ADDED"] * once_good + ["QUARANTINED", "$", "DELETED"]
+        server.create(NODEPOOLS, pool("a"))
+        assert await screen.lines() == ["ADDED       clusters/a"]
+
+
 async def test_outage_and_recovery_are_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
     """When the server goes down and recovers, it should print each change of health, with the cause of the failure."""
     async with watching(server, capsys) as screen:
