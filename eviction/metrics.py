@@ -131,7 +131,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of obstacles to evictions. A drain counts each blocking PodDisruptionBudget and each pod that is blocked for another reason, and evict_node counts each blocked node.",
+            "The number of PodDisruptionBudgets that are blocking a drain, plus the pods whose eviction is rejected for another reason. In a program that calls evict_node instead, the number of nodes with a rejected eviction.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

@@ -107,9 +107,10 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--dry-run",
-        "change nothing, and print which pods would be evicted or blocked. Write --dry-run (the same as "
-        "--dry-run=client) or --dry-run=server. The latter also exits with 1 if a PodDisruptionBudget can never allow "
-        "an eviction",
+        "change nothing, and print which pods would be evicted or blocked. --dry-run and --dry-run=client exit with 1 "
+        "if you must intervene, for example because a pod requires --force. --dry-run=server also exits with 1 if a "
+        "PodDisruptionBudget would block an eviction even with all of its pods ready. All three send dry-run requests "
+        "to the API server",
         default="",
         values=_DRY_RUNS,
     )
@@ -124,7 +125,7 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
         type=_seconds,
         default=0,
         metavar="TIME",
-        help="how long to wait for a single API request before it is retried, such as 30s",
+        help="how long to wait for a single API request before it is retried (default: 30s, and 2m for a page of a list)",
     )
     add(
         "-v",

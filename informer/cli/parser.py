@@ -31,8 +31,8 @@ _CODES = """exit codes:
   2    the scan could not run, or the search for --error was incomplete
   130  interrupted by Ctrl-C"""
 _WATCH_CODES = """exit codes:
-  0    the time given with --seconds has elapsed
-  2    the resource could not be listed or watched
+  0    the time given with --seconds has elapsed, even if the watch is failing
+  2    the resource could not be listed
   130  interrupted by Ctrl-C"""
 _SCAN = """examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
@@ -87,8 +87,9 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     scan.add_argument(
         "--error",
         metavar="TEXT",
-        help="find the objects that cause this decoding error in a Go, Java or Rust controller. Pass - to read a log "
-        "from standard input. RESOURCE is optional, and all namespaces are searched unless you pass -n",
+        help="find the objects that a Go, Java or Rust controller fails to decode. TEXT is the error from its log, "
+        "such as 'json: cannot unmarshal string into ...', or - to read the log from standard input. Without RESOURCE, "
+        "the kind in the error is searched, or else all custom resources. Without -n, all namespaces are searched",
     )
     scan.add_argument(
         "--model",
@@ -105,8 +106,9 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     scan.add_argument(
         "--print-rules",
         action="store_true",
-        help="instead of scanning, print CEL rules that make the API server enforce each --check, both for the CRD and "
-        "as a ValidatingAdmissionPolicy. The rules apply to all objects, regardless of -n and the selectors",
+        help="do not scan, but print a ValidatingAdmissionPolicy that makes the API server reject writes that fail a "
+        "--check. A patch that adds such rules to the CRD is printed as an alternative. You apply either one yourself. "
+        "The rules cover all objects of the resource, regardless of -n and the selectors",
     )
     watch = commands.add_parser(
         "watch",
@@ -198,7 +200,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         type=_timeout,
         default=timeouts.REQUEST,
         metavar="N",
-        help="how long to wait for one page of a list or for a watch to open, in seconds or as a duration such as 5m (default: %(default)g)",
+        help="how long to wait for one page of a list or for a watch to open, in seconds or as a duration such as 5m "
+        "(default: %(default)g seconds)",
     )
 
 

@@ -21,7 +21,7 @@ async def resolve(api: CallsApi, text: str, *, verb: str = "list", server: str =
     The name is a plural, a singular, a kind in any case or, with the lowest precedence, a short name. It may be
     followed by a group, or by a version and a group. The default version is the group's preferred one. Without a
     group, the core group wins (metrics.k8s.io also has `pods`). Unlike in kubectl, a name that is ambiguous between
-    other groups is an error.
+    other groups is an error, and a group cannot be abbreviated.
 
     Args:
         api: The API client.

@@ -16,7 +16,7 @@ RESULTS = ("success", "requeue", "error", "timeout", "terminal")
 _BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0)
 """The histogram buckets in seconds. Prometheus's default buckets end at 10 s, but a reconcile may take 120 s."""
 _GAUGES = (
-    ("informer_queue_depth", "The number of keys in the work queue that are waiting for a worker.", "queue_depth"),
+    ("informer_queue_depth", "The number of objects in the work queue that are waiting for a worker.", "queue_depth"),
     ("informer_workers", "The maximum number of concurrent reconciles.", "workers"),
     ("informer_workers_active", "The number of reconciles in progress.", "active"),
     ("informer_longest_run_seconds", "How long the oldest reconcile in progress has been running.", "longest_run"),
@@ -151,7 +151,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Histogram(
                 "informer_queue_seconds",
-                "How long a key waits in the work queue before a worker reconciles it.",
+                "How long an object waits in the work queue before a worker reconciles it.",
                 label,
                 registry=registry,
                 buckets=_BUCKETS,
