@@ -14,6 +14,7 @@ FINISHED: Final = frozenset({"Succeeded", "Failed"})
 SHOWN_PODS: Final = 5
 """The maximum number of pods that the message of a status condition names."""
 
+_MIRROR: Final = "kubernetes.io/config.mirror"
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _CAMEL: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
@@ -130,8 +131,7 @@ def pods_to_evict(
 
     Args:
         pods: The complete pod objects of the node, as an informer's objects, a client's `V1Pod`s or dicts. An emptyDir
-            volume goes unnoticed in an object that has no `spec`, so with pykube-ng, pass `pod.obj`. With the dynamic
-            client of `kubernetes`, pass `pod.to_dict()`, or static pods are not recognized.
+            volume goes unnoticed in an object that has no `spec`, so with pykube-ng, pass `pod.obj`.
         force: Also select unmanaged pods, which no controller will recreate.
         delete_emptydir_data: Also select pods with an emptyDir volume, whose data will be lost.
 
@@ -162,7 +162,9 @@ def pods_to_evict(
 
 def stays(pod: PodLike) -> bool:
     """Return whether every drain skips the pod, because it is a static pod or an unfinished DaemonSet pod."""
-    if "kubernetes.io/config.mirror" in (read(pod, "metadata", "annotations") or {}):
+    annotations = read(pod, "metadata", "annotations") or {}
+    # The dynamic client has the annotations as attributes, which `in` does not find.
+    if _MIRROR in annotations or isinstance(getattr(annotations, _MIRROR, None), str):
         return True
     return is_daemon(pod)
 

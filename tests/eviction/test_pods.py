@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 import pytest
+from kubernetes.dynamic.resource import ResourceInstance
 from kubernetes_asyncio.client import (
     V1EmptyDirVolumeSource,
     V1ObjectMeta,
@@ -109,3 +110,10 @@ def test_a_uid_that_is_not_a_string_counts_as_missing() -> None:
     """When a pod's uid is a number, it should reject the pod."""
     with pytest.raises(ValueError, match=r"no metadata\.uid"):
         PodRef.of(pod("a", uid=7))
+
+
+def test_static_pod_of_the_dynamic_client_is_skipped() -> None:
+    """When the pods come from the dynamic client, `pods_to_evict` should skip the static pod and select the other."""
+    pods = [pod("static", "Node", annotations=MIRROR), pod("web", annotations={"team": "shop"})]
+    selected = pods_to_evict(ResourceInstance(None, {"kind": "Pod", **one}) for one in pods)
+    assert [ref.name for ref in selected] == ["web"]

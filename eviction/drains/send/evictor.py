@@ -302,7 +302,7 @@ class Evictor:
             # pod of the PDB. The exception is the long delay after a problem that a person has fixed in the meantime.
             was_permanent = current.refusal is not None and needs_human(current.refusal)
             if not was_permanent or needs_human(refusal):
-                return current.retry_in
+                return max(current.retry_in, requested_wait(refusal) or 0)
 
         self._throttle.release(key, min_gap=0)
         permit = self._throttle.acquire(key)

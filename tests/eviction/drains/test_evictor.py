@@ -93,3 +93,13 @@ async def test_denied_pod_is_retried_every_five_seconds(
     throttle = EvictionThrottle(8, clock=asyncio.get_running_loop().time) if own_throttle else None
     await failing_drain(api, "n0", timeout=12, throttle=throttle)
     assert times_of(server, EVICTION) == times
+
+
+async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api: Any) -> None:
+    """When a retry within the throttle's interval gets a Retry-After that outlasts it, the pod should wait that long."""
+    server.pod(*server.nodes(1))
+    denial = 'admission webhook "migrate" denied the request'
+    server.faults.add(EVICTION, faults.status_answer(429, "", denial), times=1)
+    server.faults.add(EVICTION, faults.status_answer(429, "", denial, retry_after=50), times=1)
+    await drain(api, "n0")
+    assert times_of(server, EVICTION) == [0, 5, 55]
