@@ -6,7 +6,6 @@ import json
 from typing import Any
 
 import pytest
-from kubernetes.dynamic.resource import ResourceInstance
 from kubernetes_asyncio.client import (
     V1EmptyDirVolumeSource,
     V1ObjectMeta,
@@ -114,6 +113,7 @@ def test_a_uid_that_is_not_a_string_counts_as_missing() -> None:
 
 def test_static_pod_of_the_dynamic_client_is_skipped() -> None:
     """When the pods come from the dynamic client, `pods_to_evict` should skip the static pod and select the other."""
+    dynamic = pytest.importorskip("kubernetes.dynamic.resource")
     pods = [pod("static", "Node", annotations=MIRROR), pod("web", annotations={"team": "shop"})]
-    selected = pods_to_evict(ResourceInstance(None, {"kind": "Pod", **one}) for one in pods)
+    selected = pods_to_evict(dynamic.ResourceInstance(None, {"kind": "Pod", **one}) for one in pods)
     assert [ref.name for ref in selected] == ["web"]
