@@ -16,6 +16,8 @@ import pytest
 from informer import IncompleteError, InformerError, Item, KubeObject, QuarantinedError, Withheld
 from informer.cache.lister import Lister
 from informer.cache.store import Cache
+from informer.informers.model_informer import _Instances
+from informer.models.reader import ModelledObject
 from tests.support import WIDGETS, Bench, bad, good, names, obj
 
 Event = Item[KubeObject] | Withheld
@@ -25,9 +27,9 @@ A, B, C = (good(obj(name, team="shop")) for name in "abc")
 INVALID_A, UNINDEXABLE_A = bad(obj("a", 2)), good(obj("a", 3))
 
 
-def read_during(cache: Cache[KubeObject], read: Read, writes: dict[int, Event]) -> object:
+def read_during(cache: Cache[KubeObject], read: Read, writes: dict[int, Event], lister_type: type) -> object:
     """Return the sorted result or the error's type. `writes[n]` is popped and applied before the lister's nth step."""
-    lister, steps = Lister(WIDGETS, {"": cache}), itertools.count()
+    lister, steps = lister_type(WIDGETS, {"": cache}), itertools.count()
 
     def trace(frame: FrameType, event: str, _: object) -> Any:
         if frame.f_globals.get("__name__") != Lister.__module__:
@@ -46,7 +48,7 @@ def read_during(cache: Cache[KubeObject], read: Read, writes: dict[int, Event]) 
         sys.settrace(previous)
 
 
-async def outcomes(initial: Sequence[Event], read: Read, *writes: Event) -> set[object]:
+async def outcomes(initial: Sequence[Event], read: Read, *writes: Event, lister_type: type = Lister) -> set[object]:
     """Return the outcomes of all interleavings of one read with the writes."""
     found: set[object] = set()
     for last in itertools.count(len(writes) - 1):
@@ -56,7 +58,7 @@ async def outcomes(initial: Sequence[Event], read: Read, *writes: Event) -> set[
             bench.cache.add_index("team", lambda widget: [widget["spec"]["team"]])
             await bench.relist(*initial)
             pending = dict(zip((*earlier, last), writes, strict=True))
-            found.add(read_during(bench.cache, read, pending))
+            found.add(read_during(bench.cache, read, pending, lister_type))
             overlapped |= not pending
         if not overlapped:
             break
@@ -134,3 +136,13 @@ async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
 async def test_complete_read_does_not_omit_an_object_that_is_briefly_quarantined(read: Read) -> None:
     """When an object is quarantined and repaired within one `require_complete` read, it should return it or raise."""
     assert await outcomes([A, B], read, INVALID_A, A) == {"a b", IncompleteError}
+
+
+@pytest.mark.parametrize("read", [complete_list, complete_index])
+async def test_complete_read_returns_model_instances_while_an_object_recovers(read: Read) -> None:
+    """When an object leaves quarantine during a `require_complete` read with a model, it should return the instance or
+    raise `IncompleteError`.
+    """
+    a = A.object
+    modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))
+    assert await outcomes([INVALID_A], read, modelled, lister_type=_Instances) == {"instance", IncompleteError}
