@@ -68,7 +68,8 @@ class State(Generic[T]):
         indexes: The indexes, by name.
         unidentifiable: The number of objects that had no usable key.
         moves: Counts the moves of objects between `items` and `quarantined`. If a reader in another thread finds a
-            key in neither dict and this counter has changed meanwhile, the reader looks again.
+            key in neither dict and this counter has changed meanwhile, the reader looks again. It also counts each
+            new attempt to index an object for which an index function has failed.
     """
 
     items: dict[str, Item[T]] = field(factory=dict)
@@ -94,6 +95,8 @@ class State(Generic[T]):
         bucket[key] = item
         if self.indexes:
             for index in self.indexes.values():
+                if key in index.failed:
+                    self.moves += 1
                 index.put(item)
 
     def drop(self, key: str) -> None:

@@ -146,3 +146,11 @@ async def test_complete_read_returns_model_instances_while_an_object_recovers(re
     a = A.object
     modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))
     assert await outcomes([INVALID_A], read, modelled, lister_type=_Instances) == {"instance", IncompleteError}
+
+
+@pytest.mark.long
+async def test_complete_index_read_does_not_omit_an_object_that_briefly_cannot_be_indexed() -> None:
+    """When the index function fails for an object and then succeeds within one `require_complete` read, it should
+    return that object or raise.
+    """
+    assert await outcomes([A, B], complete_index, UNINDEXABLE_A, A) == {"a b", IncompleteError}
