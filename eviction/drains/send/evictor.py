@@ -20,7 +20,7 @@ from typing import Final
 from eviction.decide.backoff import needs_human, requested_wait
 from eviction.decide.budget import MIN_GAP, Budget, BudgetKey
 from eviction.decide.deadline import Deadline
-from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind
 from eviction.decide.throttle import EvictionThrottle
 from eviction.drains.decide.attempts import PATIENCE_SECONDS
 from eviction.drains.decide.budget_queue import BudgetQueue, Decision
@@ -302,6 +302,9 @@ class Evictor:
             # pod of the PDB. The exception is the long delay after a problem that a person has fixed in the meantime.
             was_permanent = current.refusal is not None and needs_human(current.refusal)
             if not was_permanent or needs_human(refusal):
+                if refusal.kind in BUDGET_KINDS:
+                    # The server asks for 10 s while a PDB is being processed, although that usually takes milliseconds.
+                    return current.retry_in
                 return max(current.retry_in, requested_wait(refusal) or 0)
 
         self._throttle.release(key, min_gap=0)

@@ -103,3 +103,14 @@ async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api:
     server.faults.add(EVICTION, faults.status_answer(429, "", denial, retry_after=50), times=1)
     await drain(api, "n0")
     assert times_of(server, EVICTION) == [0, 5, 55]
+
+
+async def test_retry_after_of_a_pdb_does_not_postpone_the_next_probe(server: Simulation, api: Any) -> None:
+    """When a PDB is still being processed just before the throttle's interval ends, it should be retried at that end."""
+    server.pod(*server.nodes(1))
+    server.budget("web", 0)
+    server.later(28, server.budget, "web", 1)
+    cause = {"reason": "DisruptionBudget", "message": "The disruption budget web is still being processed"}
+    server.later(27, server.faults.add, EVICTION, faults.status_answer(429, "", "", causes=[cause], retry_after=10))
+    await drain(api, "n0")
+    assert times_of(server, EVICTION) == [0, 28, 30]
