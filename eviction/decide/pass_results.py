@@ -73,6 +73,7 @@ class PassResults:
         self._instant, self._reading = (_INSTANT, _READING) if clock is time.monotonic else (0.0, 0.0)
         self._started = clock()
         self._reports: list[_Report] = []
+        self._block_deadlines: list[_Report] = []
         self._errors: dict[Hashable, list[Exception]] = {}
 
     def collect(
@@ -88,8 +89,8 @@ class PassResults:
         Args:
             source: What identifies this part, such as the name of a node.
             deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that. If the
-                block reports nothing, for example because `continue` leaves it, the part is requeued at the deadline,
-                unless the deadline had expired before the block began.
+                block reports nothing, for example because `continue` leaves it, an upcoming deadline still shortens
+                the requeues of other parts, but causes no requeue by itself. For that, call `report(Requeue.DONE)`.
         """
         return _Part(self, source, deadline)
 
@@ -144,7 +145,7 @@ class PassResults:
         # Record the deadline now, because the block may end without a report. Leave out an expired deadline, or a
         # controller that skips the parts that have timed out would be requeued immediately for ever.
         if deadline is not None and not deadline.expired:
-            self._reports.append(_Report(source, deadline.clamp(Requeue.DONE), self._clock()))
+            self._block_deadlines.append(_Report(source, deadline.clamp(Requeue.DONE), self._clock()))
 
     def _failed(self, source: Hashable, error: Exception, deadline: Deadline | None) -> None:
         self._errors.setdefault(source, []).append(error)
@@ -156,10 +157,14 @@ class PassResults:
         self.add(source, requeue)
 
     def _first(self) -> tuple[Requeue, Hashable | None]:
+        # A block without a report may have skipped a finished node. Its deadline alone must not cause a requeue, or a
+        # loop that runs until `Requeue.DONE` would wait for that deadline.
+        if all(report.requeue.delay is None for report in self._reports):
+            return Requeue.DONE, None
         now = self._clock()
         wanted: list[tuple[float, float, str, Hashable]] = []
         deadlines: list[float] = []
-        for report in self._reports:
+        for report in self._reports + self._block_deadlines:
             if report.requeue.delay is None:
                 continue
             elapsed = now - report.at if now - report.at > self._instant else 0.0
@@ -171,8 +176,6 @@ class PassResults:
             if self._ceiling is not None:
                 delay = min(delay, self._ceiling)
             wanted.append((delay, left, str(report.source), report.source))
-        if not wanted:
-            return Requeue.DONE, None
         delay, _, _, source = min(wanted, key=lambda entry: entry[:3])
         return Requeue(delay, deadline_in=min(deadlines, default=None)), source
 

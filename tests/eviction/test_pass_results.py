@@ -241,10 +241,11 @@ def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
 def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_seconds, expected) -> None:
-    """When a `PassResults.collect` block with a deadline reports no requeue, the result should be a requeue at that
-    deadline, or immediately if the deadline expired inside the block.
+    """When a `PassResults.collect` block with a deadline reports nothing and another part asks for a later requeue,
+    the result should be a requeue at that deadline, or immediately if the deadline expired inside the block.
     """
     results = PassResults(floor=5, clock=clock)
+    results.add("b", Requeue.after(60))
     with results.collect("a", deadline=Deadline.since(START, 10, now=START, clock=clock)):
         clock.advance(block_seconds)
     assert (results.requeue, results.source) == (Requeue.after(expected), "a")
@@ -252,7 +253,7 @@ def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_second
 
 def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> None:
     """When a `PassResults.collect` block reports no requeue and its deadline is absent, unlimited or already expired,
-    the result should be `Requeue.DONE`.
+    it should not shorten the requeue of another part.
     """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
@@ -260,7 +261,17 @@ def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> N
     for deadline in (None, Deadline(), expired):
         with results.collect("a", deadline=deadline):
             continue
-    assert results.requeue == Requeue.DONE
+    results.add("b", Requeue.after(60))
+    assert results.requeue == Requeue.after(60)
+
+
+def test_a_pass_that_skips_every_part_is_done(clock) -> None:
+    """When no part asks for a requeue, it should return `Requeue.DONE` despite the deadline of a skipped part."""
+    results = PassResults(clock=clock)
+    results.add("a", Requeue.DONE)
+    with results.collect("b", deadline=Deadline.since(START, 10, now=START, clock=clock)):
+        pass
+    assert (results.requeue, results.source) == (Requeue.DONE, None)
 
 
 def test_a_number_in_place_of_a_requeue_names_the_argument() -> None:
