@@ -36,7 +36,7 @@ def merge_conditions(
 ) -> list[dict[str, Any]]:
     """Return the whole new list of conditions. Existing types keep their position, and new types are appended."""
     merged = {str(one.get("type")): dict(one) for one in before}
-    for condition in conditions:
+    for condition in {one.type: one for one in conditions}.values():  # the last one of each type counts
         old = merged.get(condition.type, {})
         status = "Unknown" if condition.status is None else str(condition.status)
         if old.get("status") == status and "lastTransitionTime" in old:

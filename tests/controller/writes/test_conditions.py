@@ -28,3 +28,13 @@ async def test_last_transition_time_changes_only_with_the_status(server):
         await step(lambda context: context.patch_status({}, Condition("A", True, "R"), Condition("B", False, "R")))
     conditions = server.objects(WEBSITES)[0]["status"]["conditions"]
     assert [one["lastTransitionTime"] == LONG_AGO for one in conditions] == [True, False]
+
+
+async def test_overridden_condition_is_no_transition(server):
+    """When one call has two conditions of one type, it should compare only the last one with the stored status."""
+    stored = [{"type": "A", "status": "True", "lastTransitionTime": LONG_AGO}]
+    server.patch(WEBSITES, "a", {"status": {"conditions": stored}}, namespace="shop")
+    async with stepping(server) as step:
+        await step(lambda context: context.patch_status({}, Condition("A", False, "R"), Condition("A", True, "R")))
+    [condition] = server.objects(WEBSITES)[0]["status"]["conditions"]
+    assert (condition["status"], condition["lastTransitionTime"]) == ("True", LONG_AGO)

@@ -120,3 +120,21 @@ async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
     server.create(CONFIG_MAPS, config_map(namespace="shop") | data)
     async with stepping(server, owning()) as step:
         assert await step.sends(patching(data)) == ""
+
+
+@pytest.mark.parametrize("is_ours", [False, True])
+async def test_delete_keeps_another_clients_replacement_of_the_reconciled_object(server, is_ours):
+    """When the cache has a replacement of the reconciled object, it should be deleted only if the reconcile made it."""
+
+    async def act(context):
+        server.delete(WEBSITES, "a", namespace="shop")
+        if is_ours:
+            await context.create(WEBSITES, website(), owned=False)
+        else:
+            server.create(WEBSITES, website())
+        await asyncio.sleep(1)
+        await context.delete(WEBSITES, "a")
+
+    async with stepping(server) as step:
+        await step(act)
+    assert len(server.objects(WEBSITES)) == (0 if is_ours else 1)
