@@ -170,6 +170,9 @@ class Controller(Runner, Generic[M]):
         `Requeue.DONE`. `finalize` also runs for a quarantined object, which would otherwise be stuck in Terminating.
         It then receives a `QuarantinedObject`, which has the key, UID and metadata.
 
+        Call this right after `Manager.controller`. If the controller is already running, an existing object gets the
+        finalizer only at its next reconcile, and is not cleaned up if it is deleted before then.
+
         Args:
             name: The finalizer's name, qualified with a domain of yours, such as `websites.example.test/dns`.
             finalize: A coroutine function with the same arguments, results and retries as the reconcile function.
