@@ -1,4 +1,4 @@
-"""Stopping a manager while the API server is unreachable, or after it was run again."""
+"""Stopping a manager while the API server is unreachable or the caches are behind, or after it was run again."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from informer import InformerOptions
 from informer.controller import LeaderElector, Manager
 from informer.testing import faults, match
 from tests.controller.managing import managing
-from tests.controller.operating import LEASES
+from tests.controller.operating import LEASES, WEBSITES, operating, website
 
 
 @pytest.mark.parametrize("renew_deadline", [10, 100])
@@ -77,3 +77,27 @@ async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
         await manager.stop()
         assert finished == ["reconcile"]
         await running
+
+
+async def test_shutdown_succeeds_just_as_the_wait_for_the_caches_times_out(server):
+    """When a shutdown begins just as the wait for an unseen write times out, it should raise no error."""
+    loop = asyncio.get_running_loop()
+    has_shut_down = asyncio.Event()
+
+    def shut_down():
+        controller.shut_down()
+        has_shut_down.set()
+
+    async def reconcile(_obj, context):
+        with server.drop_events():
+            await context.patch_status({"ready": True})
+        # This runs after the timeout's callback, but in the same iteration of the event loop.
+        loop.call_later(10 + 1e-10, shut_down)
+
+    async with operating(server, reconcile) as (_, controller):
+        await asyncio.sleep(1)
+        server.create(WEBSITES, website())
+        await asyncio.sleep(1)
+        with server.drop_events():
+            await asyncio.sleep(15)
+        assert has_shut_down.is_set()
