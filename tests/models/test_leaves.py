@@ -189,3 +189,11 @@ def test_pydantic_dataclass_stays_with_pydantic(hint, value):
     model = make("attrs", inner=(inner, REQUIRED), it=(hint, REQUIRED))
     found = read(model, {"inner": {"it": value, "wait": "PT60S"}, "it": value})
     assert (found.inner.wait, found.inner.it) == (timedelta(minutes=1), found.it)
+
+
+@pytest.mark.parametrize("leaf", [Duration, Quantity])
+async def test_none_removes_a_pydantic_leaf_that_is_not_optional(server, leaf):
+    """When None is assigned to a leaf that a pydantic model does not declare optional, it should remove the field."""
+    spec = pytest.importorskip("pydantic").create_model("Spec", limits=(dict[str, leaf], ...))
+    stored = await written_back(server, spec, {"limits": {"a": "1m", "b": "2m"}}, lambda it: it.limits.update(a=None))
+    assert stored == {"limits": {"b": "2m"}}
