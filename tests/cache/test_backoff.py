@@ -92,7 +92,9 @@ def test_capped_retry_after_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     ],
 )
 def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | None, lived: float, reset: bool) -> None:
-    """When a watch lasts at least 10 s and longer than the last delay, it should reset the backoff, and otherwise not."""
+    """When a watch stays open for at least 10 s, and for longer than the previous retry delay, `RetryDelays` should
+    reset its exponential backoff. A shorter watch should not reset the backoff.
+    """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(steps):
         backoff.next(retry_after)
@@ -104,8 +106,8 @@ def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | N
     ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
 )
 def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, resets: list[int]) -> None:
-    """When several short watches together last longer than the previous retry delay, and at least 10 s of watching have
-    passed without a failure, `RetryDelays` should reset the backoff.
+    """When the retry delay has reached 30 s, `RetryDelays` should reset the backoff once watches have been open for
+    longer than that in total, for example four watches of 8 s. Watches that each fail within 10 s should not reset it.
     """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(2 if resets else 1):
@@ -138,7 +140,9 @@ def test_an_outage_has_about_one_attempt_a_minute() -> None:
 
 
 async def test_rate_limit_allows_a_burst_of_five_then_one_per_period() -> None:
-    """When requests arrive continuously, it should allow five at once, and then one every 6 s."""
+    """When requests arrive continuously, the reflector's rate limiter should allow five at once, and then one every 6
+    s.
+    """
     limiter, time = Limiter(), asyncio.get_running_loop().time
     begin = time()
     starts = []
@@ -149,7 +153,7 @@ async def test_rate_limit_allows_a_burst_of_five_then_one_per_period() -> None:
 
 
 async def test_idle_rate_limiter_saves_only_one_burst() -> None:
-    """When no request was sent for an hour, it should allow one burst and no more."""
+    """When no request was sent for an hour, the reflector's rate limiter should still allow only five requests at once."""
     limiter, time = Limiter(), asyncio.get_running_loop().time
     for _ in range(5):
         await limiter.wait()

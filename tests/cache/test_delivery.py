@@ -38,8 +38,8 @@ async def delivered(
 
 
 async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
-    """When two changes are pending and the handler's task has run only briefly, it should call a synchronous callback
-    for both without yielding to the event loop in between.
+    """When two changes are queued for a fast synchronous handler, the handler should be called for both in a row,
+    without other work on the event loop running in between.
     """
     order = []
 
@@ -52,8 +52,8 @@ async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[Kube
 
 
 async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
-    """When a change is pending and `ChangeIterator` has run only briefly, it should return the change without first
-    yielding to the event loop.
+    """When a change is already queued, a new `ChangeIterator` (the result of `informer.changes()`) should return it
+    without first yielding to the event loop.
     """
     loop_ran = asyncio.Event()
     asyncio.get_running_loop().call_soon(loop_ran.set)
@@ -62,8 +62,8 @@ async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[Kub
 
 
 async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[KubeObject]) -> None:
-    """When a thread drains a `ChangeIterator`, it should get every pending change and then None. It should not get the
-    internal queue entry that marks the end of the initial objects.
+    """When a thread reads from a `ChangeIterator` that has two queued changes, it should get exactly those two changes
+    and then None, leaving the queue empty.
     """
     take = ChangeIterator(queue, lambda: None)._take_in_thread
     assert [change.object.name for change in iter(take, None)] == ["a", "b"]
@@ -71,8 +71,8 @@ async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[Kube
 
 
 async def test_return_value_does_not_end_a_batch(queue: DeltaQueue[KubeObject]) -> None:
-    """When a callback that runs in a thread returns a non-awaitable value such as a string, the thread should go on to
-    the next pending change without a round trip through the event loop.
+    """When a handler runs in a worker thread and returns a plain value such as a string, the thread should go straight
+    on to the next queued change, instead of handing control back to the event loop.
     """
     loop = asyncio.get_running_loop()
     with patch.object(loop, "run_in_executor", wraps=loop.run_in_executor) as run_in_executor:
@@ -90,14 +90,16 @@ def cancelled_future(_: KubeObject) -> asyncio.Future[None]:
 async def test_harmless_return_value_is_not_logged(
     queue: DeltaQueue[KubeObject], on_add: Callable[[KubeObject], object], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a callback returns a plain value or a cancelled future, it should log nothing."""
+    """When a handler's callback returns a string or an already cancelled future, the informer should log nothing."""
     async with delivered(queue, on_add):
         await asyncio.sleep(1)
     assert caplog.messages == []
 
 
 async def test_self_cancellation_does_not_reach_the_next_call(queue: DeltaQueue[KubeObject]) -> None:
-    """When a callback cancels its own task, it should clear the cancellation request before the next call."""
+    """When a handler calls `asyncio.current_task().cancel()`, that cancellation should no longer be pending when the
+    handler is called for the next object.
+    """
     requests = []
 
     def on_add(_: KubeObject) -> None:
@@ -110,8 +112,8 @@ async def test_self_cancellation_does_not_reach_the_next_call(queue: DeltaQueue[
 
 
 async def test_each_slow_handler_is_logged_on_its_own_schedule(caplog: pytest.LogCaptureFixture) -> None:
-    """When the first handler's calls take 50 s each, too short for a warning, and a second handler hangs, the informer
-    should warn about the second handler only.
+    """When one handler hangs and another takes 50 s per call, the informer should warn only about the hanging handler,
+    because only a call of over a minute counts as stuck.
     """
     async with SharedInformer(source("a", "b", "c")) as informer:
         informer.add_handler(on_add=lambda _: asyncio.sleep(50), name="busy")
@@ -121,7 +123,7 @@ async def test_each_slow_handler_is_logged_on_its_own_schedule(caplog: pytest.Lo
 
 
 async def test_handler_that_ends_soon_after_cancellation_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """When a cancelled call needs a moment to clean up, it should log nothing."""
+    """When the informer stops and a cancelled handler takes one second to clean up, the informer should log no warning."""
 
     async def on_add(_: KubeObject) -> None:
         try:

@@ -186,7 +186,9 @@ NEXT, NEXT_BAD = good(obj("a", 7, "next")), bad(obj("a", 8, "next"))
     ],
 )
 async def test_merging_leaves_the_net_change_of_an_object(known: list, pending: list, left: list):
-    """When several changes of one object are queued, it should merge them into their net effect."""
+    """When `DeltaQueue`, a handler's queue of pending changes, merges the changes of one object, it should keep their
+    net effect. For example, an add and two updates become one add, and an add and a delete cancel out.
+    """
     bench = Bench()
     await bench.relist()
     queue: DeltaQueue[KubeObject] = DeltaQueue(HUGE)
@@ -199,7 +201,9 @@ async def test_merging_leaves_the_net_change_of_an_object(known: list, pending: 
 
 
 async def test_no_merging_up_to_the_limit():
-    """When at most `max_backlog` changes are queued, it should deliver each of them."""
+    """When `DeltaQueue` holds exactly `max_backlog` changes of one object, it should keep them separate, and merge them
+    only once another change arrives.
+    """
     bench = Bench()
     await bench.relist()
     saved: list[int] = []
@@ -225,8 +229,9 @@ async def test_merged_change_keeps_its_place_in_the_queue():
 
 
 async def test_merging_does_not_delay_has_synced():
-    """When `DeltaQueue` merges changes before a handler has received the initial objects, the handler should still
-    count as synced right after those objects, before it receives any object that was created later.
+    """When a slow handler's queue overflows and is merged before the handler has received the initial objects,
+    `has_synced` should still become true right after those objects, without waiting for objects that were created
+    later.
     """
     bench = Bench()
     await bench.relist(A1, B1)
@@ -240,8 +245,8 @@ async def test_merging_does_not_delay_has_synced():
 
 
 async def test_max_backlog_applies_again_after_a_large_initial_list():
-    """When a handler has consumed 100 initial objects, which may exceed `max_backlog=10`, its `DeltaQueue` should again
-    merge changes as soon as more than 10 are pending.
+    """When 100 initial objects have passed through a `DeltaQueue` with `max_backlog=10`, the limit of 10 should apply
+    again, so that later updates of an object are merged instead of piling up.
     """
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
@@ -254,8 +259,8 @@ async def test_max_backlog_applies_again_after_a_large_initial_list():
 
 
 async def test_late_handler_receives_a_snapshot_before_it_syncs():
-    """When a handler is added late, it should receive the valid objects, then the quarantined ones, and then count as
-    synced.
+    """When a handler is added to a cache that has already synced, it should first be notified of the valid objects,
+    then of the quarantined (invalid) objects, and only then count as synced.
     """
     bench = Bench()
     await bench.relist(bad(obj("x")), A1, B1)
@@ -271,8 +276,8 @@ async def test_late_handler_receives_a_snapshot_before_it_syncs():
 
 
 async def test_only_objects_of_the_first_list_are_initial():
-    """When a handler is added before the sync, it should mark the adds of the first list as initial, and later ones
-    not.
+    """When a handler is added before the cache syncs, adds from the first LIST should have `initial=True`, like
+    client-go's isInInitialList. Adds from a relist should not.
     """
     bench = Bench()
     await bench.relist(A1, bad(obj("x")))
@@ -314,7 +319,9 @@ async def test_large_list_is_merged_only_with_a_second_list():
 
 
 async def test_wait_ends_on_a_change_or_on_close():
-    """When a change is queued, it should wake the waiter, and once the queue is closed, `wait` should return False."""
+    """When a task is blocked in `DeltaQueue.wait`, the call should return True once a change is queued, and False once
+    the queue is closed.
+    """
     queue: DeltaQueue[KubeObject] = DeltaQueue(10)
     waiting = asyncio.create_task(queue.wait())
     await asyncio.sleep(1)
@@ -333,7 +340,9 @@ async def test_wait_ends_on_a_change_or_on_close():
 
 
 async def test_closing_the_queue_ends_the_iteration():
-    """When the queue is closed, it should end the iteration, with an error if it was closed because of one."""
+    """When the queue behind a `ChangeIterator` is closed, `async for` should end normally. If the informer has crashed,
+    it should raise InformerError instead.
+    """
     bench = Bench()
     await bench.relist(A1)
     changes = ChangeIterator(bench.queue, lambda: None)

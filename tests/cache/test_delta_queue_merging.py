@@ -45,8 +45,8 @@ async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -
 
 
 async def test_valid_state_that_is_merged_away_counts_as_unseen() -> None:
-    """When an object is created and then becomes invalid, and `DeltaQueue` merges the two changes, it should deliver
-    only the quarantine notification, and record that the handler never saw the object valid.
+    """When an object is created and becomes invalid before a slow handler hears of it, `DeltaQueue` should drop the add
+    and deliver only the notification that the object is quarantined. `saw_valid_state` should then be False.
     """
     bench = await caught_up(max_backlog=1)
     bench.cache.apply(good(obj("b", 2)))

@@ -53,8 +53,8 @@ class Pause:
 
 
 async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handler, monkeypatch):
-    """When 200 changes are pending for a handler that runs in a thread, the informer should submit one job to that
-    thread if batching is on, and otherwise 200. Each change counts in `backlog` until its callback returns.
+    """When 200 changes are queued for a handler that runs in a thread, the informer should hand them to the thread as
+    one job, or as 200 jobs if batching is off. Either way, `handler.backlog` should drop by one after each call.
     """
     jobs, backlogs, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
@@ -116,7 +116,9 @@ async def test_handler_syncs_in_the_middle_of_a_batch(informer, fake, add_handle
 
 
 async def test_error_does_not_abort_the_batch(informer, caplog, add_handler):
-    """When a call in the middle of a batch raises, it should log that call's key and make all remaining calls."""
+    """When a handler in a thread raises an exception for one of 200 queued objects, the informer should log that
+    object's namespace/name, and still deliver all the others.
+    """
     changes = []
     handler = add_handler(informer, on_add=lambda obj: 1 / (obj.name != "n100"), on_change=changes.append, name="h")
     await handler.wait_for_sync()
@@ -146,7 +148,9 @@ async def test_removal_or_stop_ends_the_batch(fake, end, add_handler):
 
 
 async def test_outside_cancellation_loses_no_change(informer, caplog, add_handler):
-    """When other code cancels the handler's task in a batch, it should log that, and deliver every change once."""
+    """When other code cancels a handler's asyncio task while the handler's thread is working through queued changes,
+    the informer should log a handler failure, and still deliver every change exactly once.
+    """
     pause = Pause("n100")
     handler = add_handler(informer, on_add=pause, name="h")
     await pause.reached.wait()
@@ -160,8 +164,8 @@ async def test_outside_cancellation_loses_no_change(informer, caplog, add_handle
 
 
 async def test_changes_are_merged_during_a_batch(informer, fake, add_handler):
-    """When a handler's thread is blocked in its first call and other objects change many times, the queue should merge
-    those changes into the pending adds, so that the handler gets newer states and skips a deleted object.
+    """When a handler's thread is blocked and its queue overflows, the queued changes should be merged. The handler then
+    never sees an object that was deleted meanwhile, and first sees an updated object in a newer state.
     """
     pause, changes = Pause("n000"), []
     handler = add_handler(informer, on_add=pause, on_change=changes.append)
@@ -177,7 +181,7 @@ async def test_changes_are_merged_during_a_batch(informer, fake, add_handler):
 
 
 async def test_context_variables_do_not_leak_between_calls(informer, add_handler):
-    """When a call sets a context variable, it should not be set in the next call."""
+    """When a handler in a thread sets a `ContextVar`, the variable should be unset again in the handler's next call."""
     variable, seen = ContextVar("variable", default=None), []
     await add_handler(informer, on_add=lambda obj: seen.append(variable.get()) or variable.set(obj)).wait_for_sync()
     assert seen == [None] * 200

@@ -68,7 +68,9 @@ FORMS = {
 
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 async def test_callbacks_follow_the_lifecycle_of_an_object(informer: SharedInformer, fake: FakeListerWatcher, form):
-    """When objects are added, updated, quarantined, fixed and deleted, it should call the matching callbacks in order."""
+    """When an object is created, updated, made invalid, fixed and deleted, the informer should call `on_add`,
+    `on_update`, `on_quarantined`, `on_add` and `on_delete`, in that order.
+    """
     calls: list = []
     handler = informer.add_handler(**form(record(calls)))
     await settle()
@@ -92,8 +94,8 @@ async def test_callbacks_follow_the_lifecycle_of_an_object(informer: SharedInfor
 
 
 async def test_functions_are_optional(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler has only some callbacks, it should skip the other changes, and call `on_change` last for every
-    change.
+    """When a handler has only `on_add`, it should be called only for adds. The catch-all callback `on_change` should be
+    called for every change, after any specific callback such as `on_delete`.
     """
     adds, everything = [], []
     informer.add_handler(on_add=lambda new: adds.append(new.name))
@@ -117,13 +119,15 @@ async def test_functions_are_optional(informer: SharedInformer, fake: FakeLister
     ],
 )
 async def test_unusable_handler_raises_type_error(informer: SharedInformer, functions: dict, message: str):
-    """When a handler has no callback, or combines a coroutine function with `in_thread`, it should raise TypeError."""
+    """When `add_handler` is given no callback, or an async callback with `in_thread=True`, it should raise TypeError."""
     with pytest.raises(TypeError, match=message):
         informer.add_handler(**functions)
 
 
 async def test_async_callable_object_is_awaited(informer: SharedInformer):
-    """When a handler's `__call__` is a coroutine function, it should await the call, and reject `in_thread`."""
+    """When a callback is an object with `async def __call__`, the informer should await its calls. Registering that
+    object with `in_thread=True` should raise TypeError.
+    """
     calls = []
 
     class Callback:
@@ -239,7 +243,9 @@ async def test_handler_that_cancels_its_task_gets_the_next_change(informer: Shar
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 @pytest.mark.parametrize("error", [SystemExit(3), KeyboardInterrupt()])
 def test_system_exit_in_a_handler_ends_the_program(form, error: BaseException, caplog: pytest.LogCaptureFixture):
-    """When a handler raises SystemExit or KeyboardInterrupt, it should end the program and not be logged and passed over."""
+    """When a handler raises SystemExit or KeyboardInterrupt, the exception should end the program, instead of being
+    logged like an ordinary handler failure.
+    """
 
     async def main() -> None:
         async with SharedInformer(source("a")) as informer:
@@ -257,8 +263,8 @@ class Fatal(BaseException):
 
 
 async def test_base_exception_in_a_handler_stops_the_informer(fake: FakeListerWatcher):
-    """When a handler raises a BaseException, it should stop the informer with it, even while other handlers are
-    running.
+    """When a handler raises a BaseException that is not an Exception, the informer should stop and re-raise it, without
+    waiting for another handler that hangs.
     """
     started = []
 
@@ -326,7 +332,9 @@ async def test_hanging_handler_blocks_nothing_else(fake: FakeListerWatcher, form
 
 @pytest.mark.parametrize("how", ["swallows", "raises another"])
 async def test_informer_stops_although_a_handler_catches_the_cancellation(fake: FakeListerWatcher, how: str):
-    """When a handler catches its cancellation at shutdown, or raises another error, it should still stop the informer."""
+    """When a handler swallows CancelledError at shutdown, or raises another error in its place, the informer should
+    still stop.
+    """
     calls = []
 
     async def stubborn(new: KubeObject) -> None:
@@ -462,7 +470,9 @@ async def test_new_handler_receives_every_object_once(when: str):
 
 
 async def test_handler_of_an_empty_cache_syncs_without_a_call():
-    """When the cache is empty, it should mark a new handler as synced without calling it."""
+    """When the informer has no objects to deliver, a handler's `has_synced` should still become true, whether the
+    handler was added before or after the sync.
+    """
     async with SharedInformer(source()) as informer:
         early = informer.add_handler(on_add=print)
         await informer.wait_for_sync(timeout=10)
@@ -473,7 +483,9 @@ async def test_handler_of_an_empty_cache_syncs_without_a_call():
 
 
 async def test_handler_added_during_changes_misses_and_repeats_nothing(fake: FakeListerWatcher):
-    """When handlers are added while objects change, it should give each one every object once, and every later change."""
+    """When handlers are added while objects are changing, each handler should receive every existing object once and
+    then every later change, so that its view ends up equal to the cache.
+    """
     replays = []
     async with SharedInformer(degraded(fake)) as informer:
         for number in range(60):
@@ -518,7 +530,9 @@ async def test_handlers_read_the_new_store(informer: SharedInformer, fake: FakeL
 
 
 def test_handler_is_named_after_its_first_callback():
-    """When no name is given, a handler should be named after its first function."""
+    """When `add_handler` is given no `name`, the handler should be named after its callback, such as "print" for
+    `on_add=print`.
+    """
     informer = SharedInformer(source())
     assert informer.add_handler(on_add=print).name == "print"
     assert informer.add_handler(on_add=print, name="mine").name == "mine"
@@ -554,7 +568,9 @@ async def test_wait_for_sync_returns_after_the_initial_objects() -> None:
 
 @pytest.mark.parametrize("how", ["removed", "the informer ends"])
 async def test_wait_for_sync_raises_if_the_handler_can_never_sync(how: str) -> None:
-    """When a handler can no longer sync, it should raise an error in a caller that waits for it, instead of hanging."""
+    """When a handler is removed, or its informer stops, before the handler has received all initial objects, the
+    handler's `wait_for_sync` should raise InformerError instead of hanging.
+    """
     fake = source()
     fake.create("a")
     gate = asyncio.Event()
@@ -619,7 +635,9 @@ async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerW
 
 
 async def test_removal_from_a_spawned_task_waits_for_the_running_call(informer: SharedInformer) -> None:
-    """When a task that an earlier call started removes the handler, it should wait for the call that is running now."""
+    """When a handler starts a background task for object A, and that task calls `handler.remove()` while the handler is
+    busy with object B, `remove` should wait until the call for B has returned.
+    """
     calls, removed = [], []
 
     async def remove_soon() -> None:
@@ -660,8 +678,8 @@ async def test_handler_that_waits_for_its_own_sync_gets_an_error(
 
 @pytest.mark.parametrize("form", ["plain", "coroutine function"])
 async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: str, caplog) -> None:
-    """When a handler returns a task, it should not wait for that task, but keep it alive and log its failure with the
-    key.
+    """When a handler returns an asyncio task, the informer should go on without awaiting it. The task should still run
+    to its end, and its exception should be logged with the object's namespace/name.
     """
     done = []
 
@@ -692,7 +710,9 @@ async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: st
 
 
 async def test_repeated_failure_logs_one_traceback(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler fails for 1,000 objects, it should log one traceback per cause, and a count at 10, 100 and 1,000."""
+    """When a handler raises KeyError for 1,000 objects, the informer should log only one traceback per source line that
+    raises, followed by a count once 10 and 100 objects have failed there.
+    """
     fake = source(*(f"o{number}" for number in range(1000)))
 
     def on_add(new: KubeObject) -> None:
@@ -802,7 +822,7 @@ async def test_hanging_handler_is_logged_with_its_backlog(caplog: pytest.LogCapt
 
 
 async def test_slow_handler_is_not_logged_as_hanging(caplog: pytest.LogCaptureFixture) -> None:
-    """When each of many calls takes less than a minute, it should log nothing."""
+    """When a handler is busy for 15 minutes but each call takes only 50 s, the informer should not log it as hanging."""
     caplog.set_level(logging.WARNING)
     fake = FakeListerWatcher(WIDGETS)
     for number in range(20):
@@ -869,7 +889,7 @@ async def test_handler_that_hangs_in_a_thread_is_logged(
 
 
 async def test_a_removed_handler_has_no_backlog(informer: SharedInformer) -> None:
-    """When a handler is removed while changes are pending, it should no longer count them in its backlog."""
+    """When a handler is removed while changes are still queued for it, `handler.backlog` should drop to 0."""
     handler = informer.add_handler(on_add=lambda _: asyncio.sleep(10))
     await settle()
     assert handler.backlog > 1

@@ -62,8 +62,8 @@ async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
 
 
 async def test_silence_limit_counts_from_the_last_activity() -> None:
-    """When `IdleTimeout.allow(60)` is called, it should end the `async with` block 60 s after the last activity on the
-    watch. `allow(math.inf)` should remove that limit.
+    """When `IdleTimeout`, which detects silent watches, is set to `allow(60)`, it should end its `async with` block 60
+    s after the last activity. `allow(math.inf)` should remove that limit.
     """
     loop = asyncio.get_running_loop()
     begin = loop.time()
@@ -112,7 +112,9 @@ async def test_scheduled_interrupt_replaces_an_earlier_one() -> None:
 
 
 async def test_errors_of_the_block_propagate() -> None:
-    """When the block raises an error, even a TimeoutError, it should propagate unchanged."""
+    """When the body of `async with IdleTimeout()` raises an error, even a TimeoutError, the error should propagate
+    unchanged.
+    """
     for error in (ValueError("x"), TimeoutError("mine")):
         with pytest.raises(type(error), match=str(error)):
             async with IdleTimeout() as idle:
@@ -121,7 +123,9 @@ async def test_errors_of_the_block_propagate() -> None:
 
 
 async def test_outside_cancellation_propagates() -> None:
-    """When the task is cancelled from outside, even in the moment of an interrupt, it should stay cancelled."""
+    """When a task inside `async with IdleTimeout()` is cancelled, CancelledError should propagate, even if
+    `IdleTimeout.interrupt` is called at the same moment.
+    """
 
     async def body(idles: list[IdleTimeout]) -> None:
         async with IdleTimeout() as idle:
@@ -140,7 +144,7 @@ async def test_outside_cancellation_propagates() -> None:
 
 
 async def test_no_timer_is_left() -> None:
-    """When the block has ended, it should not fire its timeout afterwards."""
+    """When an `async with IdleTimeout()` block ends before its timeout, the timeout should not fire afterwards."""
     async with IdleTimeout() as idle:
         idle.allow(10)
     await asyncio.sleep(100)

@@ -63,8 +63,8 @@ async def test_reads_before_the_sync_raise_not_synced_error(read):
 
 
 async def test_get_tells_missing_from_quarantined_objects():
-    """When `get` is called, it should return the cached object, or raise different errors for a missing and a
-    quarantined one.
+    """When `Lister.get` is called, it should return a cached object, raise NotFoundError for a missing object, and
+    raise QuarantinedError for an object that exists but is invalid.
     """
     bench, lister = await filled()
     assert lister.get("a", namespace="n1") is bench.cache.state.items["n1/a"].object
@@ -127,7 +127,9 @@ async def test_quarantined_object_in_scope_fails_require_complete(scope: dict, k
 
 
 async def test_incomplete_error_stays_short_but_has_all_keys():
-    """When many objects are quarantined, it should keep the error's message short, and put all their keys in `keys`."""
+    """When `list(require_complete=True)` fails because 1,000 objects are invalid, the IncompleteError should have a
+    short message, and list every object's namespace/name in its `keys` attribute.
+    """
     bench = Bench()
     await bench.relist(*(bad(obj(f"b{n}")) for n in range(1000)))
     with pytest.raises(IncompleteError, match="1000 objects") as caught:
@@ -206,7 +208,9 @@ async def test_get_accepts_a_key():
 
 
 async def test_cache_is_incomplete_while_an_object_is_quarantined():
-    """When an object is quarantined, it should report the cache as incomplete until that object is fixed or deleted."""
+    """When a cached object becomes invalid and is quarantined, `lister.complete` should be False until the object is
+    fixed.
+    """
     bench = Bench()
     lister = lister_of(bench)
     await bench.relist(good(obj("a")))
@@ -218,7 +222,9 @@ async def test_cache_is_incomplete_while_an_object_is_quarantined():
 
 
 async def test_cluster_scoped_objects_are_found_by_name():
-    """When objects are cluster-scoped, it should find them by name, and report quarantined ones for every namespace."""
+    """When a resource is cluster-scoped, `Lister.get` should find objects by name alone. An invalid object should still
+    make `get` and `list(require_complete=True)` raise an error.
+    """
     bench = Bench()
     lister = lister_of(bench, CLUSTERS)
     await bench.relist(good(obj("a", namespace="")), bad(obj("b", namespace="")))
@@ -238,7 +244,7 @@ async def test_malformed_selector_is_rejected():
 
 
 async def test_empty_lister_is_truthy():
-    """When the cache is empty, its lister should still be true."""
+    """When the cache is empty or has not synced, `bool(lister)` should still be True, unlike that of an empty dict."""
     bench = Bench()
     lister = lister_of(bench)
     assert lister
@@ -250,7 +256,7 @@ async def test_empty_lister_is_truthy():
 
 
 async def test_a_list_is_a_snapshot():
-    """When the store changes later, a list that was returned should not."""
+    """When the cache changes after `Lister.list` has returned, the returned list should stay unchanged."""
     bench, lister = await filled()
     before = lister.list()
     bench.cache.apply(good(obj("new")))
@@ -260,7 +266,9 @@ async def test_a_list_is_a_snapshot():
 
 
 async def test_lister_can_be_read_from_another_thread():
-    """When a thread reads, it should get what the loop sees."""
+    """When `lister.list()` and `informer.health` are read from a thread other than the event loop's, they should return
+    the current objects and health.
+    """
     async with SharedInformer(source("a", "b")) as informer:
         await informer.wait_for_sync(timeout=10)
         assert names(await asyncio.to_thread(informer.lister.list)) == ["a", "b"]
@@ -291,7 +299,9 @@ async def test_reads_like_a_dict():
 
 
 async def test_in_raises_for_a_quarantined_key():
-    """When an object is quarantined, it should raise an error for `in`, and leave the key out of the dict views."""
+    """When an object is quarantined as invalid, `"namespace/name" in lister` should raise QuarantinedError instead of
+    returning False, and `lister.keys()` should omit the object.
+    """
     _, lister = await filled()
     for ask in (lister.__contains__, lister.__getitem__):
         with pytest.raises(QuarantinedError):
@@ -319,7 +329,9 @@ async def test_dict_methods_raise_before_the_sync():
 
 
 async def test_quarantine_does_not_affect_a_namespace_with_the_same_prefix() -> None:
-    """When an object in `shop2` is quarantined, it should still report the namespace `shop` as complete."""
+    """When the namespace "shop2" has an invalid object, `list(namespace="shop", require_complete=True)` should still
+    succeed.
+    """
     bench = Bench()
     await bench.relist(good(obj("a", namespace="shop")), bad(obj("b", namespace="shop2")))
     lister = lister_of(bench)

@@ -23,8 +23,8 @@ def test_unsynced_lister_says_how_to_wait(why_frozen, verb: str) -> None:
 
 @pytest.mark.parametrize("read", [len, lambda lister: lister.get("ns/a")], ids=["len", "get"])
 async def test_fast_paths_reject_a_frozen_cache(read) -> None:
-    """When a blocking informer's cache no longer updates, for example because the informer has stopped, `len(lister)`
-    and `lister.get` should raise InformerError instead of returning stale data.
+    """When the cache of a blocking (non-asyncio) informer no longer updates because the informer has stopped,
+    `len(lister)` and `lister.get` should raise InformerError instead of returning stale data.
     """
     bench = Bench()
     await bench.relist(good(obj("a")))
@@ -35,7 +35,9 @@ async def test_fast_paths_reject_a_frozen_cache(read) -> None:
 
 
 async def test_not_found_does_not_quote_an_object_passed_as_the_name() -> None:
-    """When an object is passed instead of its name, it should keep the object's content out of the error."""
+    """When `Lister.get` is mistakenly given a dict instead of a name, the NotFoundError should not quote the dict,
+    which may contain a password.
+    """
     bench = Bench()
     await bench.relist()
     with pytest.raises(NotFoundError) as caught:
@@ -44,7 +46,9 @@ async def test_not_found_does_not_quote_an_object_passed_as_the_name() -> None:
 
 
 async def test_withheld_depends_only_on_the_requested_namespace() -> None:
-    """When `withheld` gets a namespace, it should require only that namespace to be watched and synced."""
+    """When `Lister.withheld` is asked for the invalid objects of one namespace, it should return them even if another
+    namespace has not synced. For a namespace that is not watched, it should raise NotFollowedError.
+    """
     bench = Bench()
     await bench.relist(bad(obj("a")))
     lister = Lister(WIDGETS, {"ns": bench.cache, "unsynced": Cache()})
@@ -54,13 +58,17 @@ async def test_withheld_depends_only_on_the_requested_namespace() -> None:
 
 
 def test_lister_without_namespaces_is_empty() -> None:
-    """When no namespace is watched, it should return no keys instead of raising."""
+    """When an informer currently watches no namespace at all, `Lister.keys` should be empty instead of raising an
+    error.
+    """
     assert list(Lister(WIDGETS, {}).keys()) == []
 
 
 @pytest.mark.parametrize(("invalid", "suffix"), [("abcde", ""), ("abcdef", ", …")])
 async def test_incomplete_error_names_at_most_five_keys(invalid: str, suffix: str) -> None:
-    """When many objects are quarantined, it should name five, and add an ellipsis only if there are more."""
+    """When `list(require_complete=True)` fails because of invalid objects, the error message should name at most five
+    of them, followed by "…" only if there are more.
+    """
     bench = Bench()
     await bench.relist(*(bad(obj(name)) for name in invalid))
     with pytest.raises(IncompleteError, match=f": ns/a, ns/b, ns/c, ns/d, ns/e{suffix}$"):

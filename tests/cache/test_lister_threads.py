@@ -77,14 +77,18 @@ def complete_index(lister: Lister[KubeObject]) -> list[str]:
     ("read", "broken"), [(complete_list, INVALID_A), (complete_index, INVALID_A), (complete_index, UNINDEXABLE_A)]
 )
 async def test_complete_read_does_not_omit_an_object_that_changes_meanwhile(read: Read, broken: Event) -> None:
-    """When an object breaks or is repaired during a `require_complete` read, it should return that object or raise."""
+    """When an object becomes invalid or is fixed while another thread reads with `require_complete=True`, the read
+    should either include the object or raise IncompleteError.
+    """
     assert await outcomes([A, B], read, broken) == {"a b", IncompleteError}
     assert await outcomes([broken, B], read, A) == {"a b", IncompleteError}
 
 
 @pytest.mark.parametrize(("one", "other"), [(A, INVALID_A), (INVALID_A, A)])
 async def test_get_finds_an_object_that_enters_and_leaves_quarantine(one: Event, other: Event) -> None:
-    """When an object moves into and out of quarantine during `get`, it should never be reported as absent."""
+    """When an object alternates between valid and invalid while another thread is in `Lister.get`, the call should
+    return the object or raise QuarantinedError, but never NotFoundError.
+    """
     assert await outcomes([one], lambda lister: [lister.get("ns/a").name], other, one) == {"a", QuarantinedError}
 
 
@@ -98,23 +102,31 @@ async def test_get_finds_an_object_that_enters_and_leaves_quarantine(one: Event,
     ],
 )
 async def test_read_returns_a_snapshot_while_an_object_is_added(read: Read) -> None:
-    """When an object is added during a read, it should return the objects from before or after that write."""
+    """When an object is added while another thread lists the cache, that thread should get a consistent result: all
+    earlier objects, with or without the new object.
+    """
     assert await outcomes([A, B], read, C) == {"a b", "a b c"}
 
 
 async def test_withheld_returns_a_snapshot_while_an_object_is_quarantined() -> None:
-    """When an object is quarantined during `withheld`, it should return the entries from before or after that write."""
+    """When a second object becomes invalid while another thread lists the invalid objects with `Lister.withheld`, the
+    call should return either the first object or both.
+    """
     found = await outcomes([INVALID_A], lambda lister: [entry.key for entry in lister.withheld()], bad(obj("b")))
     assert found == {"ns/a", "ns/a ns/b"}
 
 
 async def test_index_failures_can_be_reported_while_another_is_recorded() -> None:
-    """When the index function fails for a second object during a read, it should still raise `IncompleteError`."""
+    """When an index function has failed for one object, an index lookup with `require_complete=True` should raise
+    IncompleteError, even if another thread records a second such failure during the lookup.
+    """
     assert await outcomes([UNINDEXABLE_A], complete_index, good(obj("b"))) == {IncompleteError}
 
 
 async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
-    """When a namespace is added while a read walks the namespaces, it should return the objects that have synced."""
+    """When the informer starts to watch another namespace in the middle of a `Lister.list` call, the call should still
+    return the objects of the namespaces that have synced.
+    """
 
     class AddsNamespace:
         awaited = False
@@ -134,14 +146,16 @@ async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("read", [complete_list, complete_index])
 async def test_complete_read_does_not_omit_an_object_that_is_briefly_quarantined(read: Read) -> None:
-    """When an object is quarantined and repaired within one `require_complete` read, it should return it or raise."""
+    """When an object becomes invalid and then valid again, all during another thread's read with
+    `require_complete=True`, the read should either include the object or raise IncompleteError.
+    """
     assert await outcomes([A, B], read, INVALID_A, A) == {"a b", IncompleteError}
 
 
 @pytest.mark.parametrize("read", [complete_list, complete_index])
 async def test_complete_read_returns_model_instances_while_an_object_recovers(read: Read) -> None:
-    """When an object leaves quarantine during a `require_complete` read with a model, it should return the instance or
-    raise `IncompleteError`.
+    """When an invalid object is fixed during a read with `require_complete=True`, a typed lister should return it as an
+    instance of the user's model class, never as a raw object, or else raise IncompleteError.
     """
     a = A.object
     modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))
@@ -150,7 +164,7 @@ async def test_complete_read_returns_model_instances_while_an_object_recovers(re
 
 @pytest.mark.long
 async def test_complete_index_read_does_not_omit_an_object_that_briefly_cannot_be_indexed() -> None:
-    """When the index function fails for an object and then succeeds within one `require_complete` read, it should
-    return that object or raise.
+    """When an index function fails for an object and then succeeds, all during another thread's index lookup with
+    `require_complete=True`, the lookup should either include the object or raise IncompleteError.
     """
     assert await outcomes([A, B], complete_index, UNINDEXABLE_A, A) == {"a b", IncompleteError}
