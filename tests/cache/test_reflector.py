@@ -276,8 +276,8 @@ ROWS: list[Row] = [
 async def test_scripted_responses_cause_the_expected_requests(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When the server sends the LIST and WATCH responses of a scenario in `ROWS`, the reflector should make exactly the
-    scenario's requests, at the listed times, and its store updates.
+    """When a fake server plays a scripted sequence of LIST and WATCH responses, the reflector should send the expected
+    requests at the expected times, and update the store accordingly. `ROWS` lists the scenarios.
     """
     async with running(Source([*answers])) as one:
         await one.until(890)
@@ -372,8 +372,9 @@ STREAMED: list[Row] = [
 async def test_streaming_list_is_published_or_falls_back(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When the server responds to a streaming list as in a scenario in `STREAMED`, the reflector should fill the store
-    at the initial-events-end bookmark, or fall back to a LIST, as the scenario specifies.
+    """When the reflector starts with a streaming list (WatchList), it should either fill the store at the
+    initial-events-end bookmark or fall back to a LIST, depending on the server's responses. `STREAMED` lists the
+    scenarios.
     """
     async with running(Source([*answers]), initial_list="stream") as one:
         await one.until(590)
@@ -411,7 +412,9 @@ async def test_three_failed_streaming_lists_fall_back_to_a_list(
 
 
 async def test_auto_falls_back_after_ten_silent_seconds() -> None:
-    """When `initial_list` is "auto" and the streaming list stays silent, it should fall back to a LIST after 10 s."""
+    """When `initial_list="auto"` tries a streaming list (WatchList) and the server sends nothing for 10 s, the
+    reflector should fall back to a LIST.
+    """
     async with running(Source([[FOREVER], START]), initial_list="auto") as one:
         await one.until(60)
         assert one.source.calls == [STREAM, (10, "LIST '' 500"), (10, "WATCH '10'")]
@@ -447,7 +450,9 @@ async def test_unidentifiable_objects_are_counted() -> None:
 async def test_store_error_during_a_list_stops_the_reflector(
     answers: list[Any], initial_list: Literal["list", "stream"]
 ) -> None:
-    """When the store raises an error while it loads a list, it should stop with that error instead of retrying."""
+    """When the store raises an exception while it takes in the listed objects, the reflector should stop with that
+    exception instead of retrying.
+    """
     bug = RuntimeError("a bug")
     with pytest.raises(RuntimeError, match="a bug") as caught:
         async with running(Source([*answers]), initial_list=initial_list) as one:

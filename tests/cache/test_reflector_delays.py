@@ -25,8 +25,8 @@ from tests.cache.reflecting import (
 
 @pytest.mark.parametrize(("retry_after", "second"), [(7.0, 7.0), (0.5, 0.8), (86400.0, 300.0)])
 async def test_retry_after_is_honored_up_to_five_minutes(retry_after: float, second: float) -> None:
-    """When the server sends Retry-After, it should wait for that or for the backoff if longer, but at most five
-    minutes.
+    """When a 429 has a Retry-After, the reflector should wait for the longer of that time and its own backoff delay,
+    but at most five minutes.
     """
     refusal = ApiError("no", status=429, retry_after=retry_after)
     async with running(Source([refusal, refusal, START])) as one:
@@ -49,7 +49,9 @@ async def test_lists_and_watches_share_one_backoff() -> None:
 
 @pytest.mark.parametrize(("lived", "delay"), [(9, 3.2), (10, 0.8), (100, 0.8)])
 async def test_healthy_watch_resets_the_backoff(lived: float, delay: float) -> None:
-    """When a watch lasts 10 s and longer than the last delay, it should reset the backoff, and not before."""
+    """When a watch stays open for 10 s before it fails, the reflector should restart its backoff at the shortest delay.
+    After a watch of only 9 s, the delay should keep growing.
+    """
     no = ApiError("no", status=503)
     async with running(Source([no, no, START, [lived, no]])) as one:
         await one.until(150)
@@ -111,7 +113,9 @@ async def test_rate_limit_applies_without_failures() -> None:
 
 
 async def test_rate_limit_counts_lists_but_not_pages() -> None:
-    """When a LIST has many pages, it should fetch them without delay, but rate-limit a LIST that starts over."""
+    """When a LIST has 50 pages, the reflector's client-side rate limiter should count it as one request. A LIST that
+    restarts from its first page should count again.
+    """
     many = [page("10", token=f"t{number}") for number in range(50)]
     source = Source([*many, NO_TOKEN, *many, NO_TOKEN, page("20"), *[[item("b", "11")]] * 4])
     async with running(source, limiter=Limiter()) as one:
@@ -168,8 +172,8 @@ async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
 
 @pytest.mark.parametrize(("delay", "watched"), [(5, 25), (40, 40), (200, 60)])
 async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, watched: float) -> None:
-    """When a periodic relist fails and the reflector backs off for, say, 40 s, it should then watch for at least as
-    long (up to a minute) before it retries the LIST.
+    """When a periodic relist fails and the reflector backs off for 40 s, it should then watch for 40 s before it
+    retries the LIST, so that the cache can catch up. After a longer backoff, it should watch for at most a minute.
     """
     source = Source([START, [...], ApiError("no", status=429, retry_after=delay)])
     async with running(source, relist_period=30.0) as one:

@@ -28,8 +28,8 @@ def list_times(source: Source) -> list[float]:
 
 
 async def test_reconnect_replaces_only_a_watch_that_is_silent_for_long_enough() -> None:
-    """When `reconnect(silent_for=10)` is called, the reflector should replace the open watch only if it has been silent
-    for 10 s, and request the full timeout for the new watch.
+    """When `Reflector.reconnect(silent_for=10)` is called, it should reopen the watch only if nothing has arrived for
+    10 s. The new watch should request the full `timeoutSeconds` again.
     """
     source = Source([START])
     async with running(source) as run:
@@ -53,7 +53,7 @@ async def test_failure_does_not_postpone_the_periodic_list(responses: list) -> N
 
 
 async def test_failed_periodic_list_is_retried_with_exponential_backoff() -> None:
-    """When a periodic list keeps failing, it should retry after the base delay, and then after twice that delay."""
+    """When a periodic relist keeps failing, the reflector should retry it after 60 s, and then after another 120 s."""
     source = Source([START, FOREVER, DOWN, FOREVER, DOWN])
     async with running(source, relist_period=1000) as run:
         await run.until(901 + 3 * RELIST_RETRY_SECONDS)
@@ -62,8 +62,9 @@ async def test_failed_periodic_list_is_retried_with_exponential_backoff() -> Non
 
 @pytest.mark.parametrize(("silent_watch", "contact"), [([...], 600), ([..., DOWN], 300)])
 async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_watch: list, contact: float) -> None:
-    """When a watch was silent and a one-item LIST then shows an unchanged resource version, the reflector should reset
-    the health's `seconds_since_contact` only if that watch ended without an error.
+    """When a watch ends without any event, and a LIST with `limit=1` shows that the server's resource version is
+    unchanged, the reflector should record the cache as up to date. It should not do so if the watch ended with an
+    error.
     """
     source = Source([START, WITH_BOOKMARK, silent_watch, page("10"), *[DOWN] * 10])
     async with running(source) as run:
@@ -73,8 +74,8 @@ async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_wa
 
 
 async def test_only_two_watches_without_events_count_as_contact() -> None:
-    """When watches keep opening but deliver no event, only the first two openings should reset `seconds_since_contact`,
-    the time that the health reports since the server was last heard from.
+    """When watches keep opening but deliver no event, the reflector should treat only the first two as a sign of life
+    from the server. After that, `health.seconds_since_contact` should keep growing.
     """
     source = Source([START, [5, DOWN], [5, DOWN]])
     async with running(source) as run:
@@ -85,8 +86,8 @@ async def test_only_two_watches_without_events_count_as_contact() -> None:
 
 @pytest.mark.parametrize(("after", "contact"), [(0.5, 0), (1, 1)])
 async def test_bookmark_counts_as_contact_after_one_second(after: float, contact: float) -> None:
-    """When a bookmark only repeats the cache's resource version, it should reset the health's `seconds_since_contact`
-    only if the watch has been open for a second, because an earlier bookmark may be a replay.
+    """When a bookmark repeats the cache's resource version, the reflector should treat it as a sign of life from the
+    server only if the watch has been open for a second. An earlier bookmark may be just a replay.
     """
     async with running(Source([START, [after, Bookmark("10"), FOREVER]])) as run:
         await run.until(5)
@@ -94,7 +95,9 @@ async def test_bookmark_counts_as_contact_after_one_second(after: float, contact
 
 
 async def test_first_change_resets_the_failure_count() -> None:
-    """When a watch delivers a change after a failure, it should reset the failure count immediately."""
+    """When a watch fails and the next watch delivers an event, the reflector should reset its count of consecutive
+    failures at once.
+    """
     async with running(Source([START, DOWN, [3, item("a", "11"), FOREVER]])) as run:
         await run.until(2)
         assert run.connection.failures == 1
@@ -103,7 +106,9 @@ async def test_first_change_resets_the_failure_count() -> None:
 
 
 async def test_short_watches_that_make_progress_cause_no_list() -> None:
-    """When several watches each deliver a change and break immediately, it should keep watching."""
+    """When three watches in a row each deliver a new event and then fail, the reflector should resume from the latest
+    event each time, without a relist.
+    """
     source = Source([START, *([item("a", version), DOWN] for version in ("11", "12", "13"))])
     async with running(source) as run:
         await run.until(30)
@@ -112,8 +117,8 @@ async def test_short_watches_that_make_progress_cause_no_list() -> None:
 
 @pytest.mark.parametrize(("broken", "failing"), [(1, False), (2, True)])
 async def test_open_watch_proves_nothing_after_two_broken_watches_and_a_failed_list(broken: int, failing: bool) -> None:
-    """When two watches have broken without an event and a LIST has failed too, the reflector should keep reporting the
-    connection as failing even though the next watch opens.
+    """When two watches have failed without an event and a LIST has failed too, merely opening the next watch should not
+    count as a recovery: the reflector should still report the connection as failing.
     """
     source = Source([START, DOWN, *[[DOWN]] * (broken - 1), [600, DOWN], DOWN])
     async with running(source) as run:
@@ -135,7 +140,9 @@ async def test_missing_bookmarks_are_reported_as_a_timeout(intervals: tuple[int,
 
 
 async def test_unlimited_silence_sets_no_timer() -> None:
-    """When silence has no limit, it should not give the event loop a timer with an infinite deadline."""
+    """When `IdleTimeout.allow(math.inf)` lets a watch stay silent forever, it should schedule no timer on the event
+    loop.
+    """
     async with IdleTimeout() as idle:
         with patch.object(asyncio.get_running_loop(), "call_at") as call_at:
             idle.allow(math.inf)

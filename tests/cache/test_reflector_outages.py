@@ -128,8 +128,8 @@ async def outages(server: Server, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
-    """When a series of outages is over, the cache should lag behind the server about as little as before, and catch up
-    within 15 s after one more outage of 3 s.
+    """When a series of API server outages is over, changes should reach the cache about as fast as before. After one
+    more outage of 3 s, the cache should catch up within 15 s.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):
@@ -178,7 +178,9 @@ async def test_cache_catches_up_within_a_minute_of_each_outage(seed: int) -> Non
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fault", ["down", "every version expires", "every watch breaks"])
 async def test_failing_server_gets_no_storm_of_requests(fault: str, seed: int) -> None:
-    """When the server keeps failing, it should back off well below the rate limit, which allows 300 requests."""
+    """When the server keeps failing for 30 minutes, the reflector's backoff should limit it to 200 requests, or to 100
+    if the server is down altogether.
+    """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):
         await outages(server, rng)

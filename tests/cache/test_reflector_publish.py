@@ -10,7 +10,9 @@ from tests.cache.reflecting import START, Source, page, running
 
 
 async def test_list_without_a_version_is_not_published() -> None:
-    """When a list has no resource version, it should count as a failure and leave the store alone."""
+    """When a LIST response has no resource version, the reflector should count the request as failed, and not update
+    the store.
+    """
     async with running(Source([page("", "a")])) as one:
         await one.until(5)
         assert one.store.calls == []
@@ -18,7 +20,9 @@ async def test_list_without_a_version_is_not_published() -> None:
 
 
 async def test_store_that_cannot_publish_stops_the_reflector() -> None:
-    """When the store raises an exception while it publishes a list, it should stop instead of retrying."""
+    """When the store raises an exception while its contents are replaced with a LIST result, the reflector should stop
+    with that exception instead of retrying.
+    """
 
     async def publish() -> None:
         async with running(Source([START])) as one:

@@ -65,7 +65,9 @@ async def test_relist_waits_until_a_list_succeeds() -> None:
 
 
 async def test_failing_relist_does_not_block_the_watch() -> None:
-    """When lists keep failing while a caller waits in `relist`, it should still deliver watch events."""
+    """When `Reflector.relist` has been called but the LISTs keep failing, the reflector should still watch and update
+    the store between the attempts.
+    """
     no = ApiError("no", status=403)
     source = AnyServer([], lists=iter([START, *[no] * 9, page("20", "b")]), streams=repeat([item("b", "11"), FOREVER]))
     async with running(source) as one:
@@ -109,7 +111,9 @@ async def test_cancelled_relist_leaves_the_reflector_running() -> None:
 
 
 async def test_relist_uses_a_new_streaming_list() -> None:
-    """When `relist` is called with streaming lists on, it should start a new stream, after any that is in progress."""
+    """When `relist` is called with `initial_list="stream"`, the reflector should let any streaming list (WatchList) in
+    progress finish, and then start a new one.
+    """
     answers = [
         [item("a", "1"), 20, final_bookmark("10"), FOREVER],
         [item("b", "19"), final_bookmark("20"), FOREVER],
@@ -135,8 +139,8 @@ class SlowToOpen(Source):
 
 
 async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> None:
-    """When `relist` is called while a streaming list is already being opened, it should wait for the next streaming
-    list. An earlier `relist` call should still return as soon as the current one completes.
+    """When `relist` is called just after a streaming list (WatchList) has been requested, it should wait for another
+    streaming list, because the data of the first may predate the call.
     """
     answers = [
         [item(name, version), final_bookmark(version), FOREVER] for name, version in zip("abc", "123", strict=True)

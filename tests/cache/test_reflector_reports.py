@@ -27,7 +27,9 @@ HEALTHY_WATCHES = [[20, Bookmark("11"), ...]] * 40
 
 
 async def test_outage_is_logged_at_once_and_then_rarely(caplog: pytest.LogCaptureFixture) -> None:
-    """When an outage lasts, it should log its start, occasional reminders and its end, and log the next outage at once."""
+    """When requests keep failing, the reflector should log the first failure, an occasional reminder and the recovery.
+    The first failure of a later outage should again be logged at once.
+    """
     no = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
     source = Source([START, *[no] * 12, [40, no], *HEALTHY_WATCHES])
     with caplog.at_level(logging.INFO, logger="informer"):
@@ -79,7 +81,9 @@ async def test_new_cause_of_an_outage_is_logged_at_once(
 async def test_custom_source_error_is_logged_with_its_traceback(
     resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a source raises its own exception, it should log the traceback, unless that could reveal a Secret."""
+    """When a custom ListerWatcher raises an exception such as ValueError, the reflector should log it with its
+    traceback. For Secrets, it should log only the exception's type.
+    """
     async with running(Source([ValueError("bad value hunter2")], resource=resource)) as one:
         await one.until(1)
     (record,) = caplog.records
@@ -99,13 +103,17 @@ async def test_custom_source_error_is_logged_with_its_traceback(
     ],
 )
 def test_error_description_is_one_line_without_secrets(error: Exception, resource: Resource, text: str) -> None:
-    """When an error is described for the log, it should be one short line without any content of a Secret."""
+    """When `describe` formats an exception for the log, it should return one line of bounded length. For Secrets, it
+    should omit the message of any exception other than ApiError.
+    """
     assert describe(error, resource) == text
     assert len(describe(ValueError("x" * 10_000), resource)) < 1100
 
 
 async def test_oversized_response_switches_to_pagination() -> None:
-    """When an unpaginated response is too large, it should paginate at once, and in all later lists."""
+    """When the response to a LIST with resourceVersion "0" exceeds the client's size limit, the reflector should at
+    once retry without a resource version, so that the server paginates. Later relists should do the same.
+    """
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     answers = [
         too_large,
@@ -129,7 +137,9 @@ async def test_oversized_response_switches_to_pagination() -> None:
 
 
 async def test_oversized_pages_reduce_the_page_size() -> None:
-    """When a page is too large, it should reduce the page size until a page arrives, and keep that size."""
+    """When LIST pages exceed the client's size limit, the reflector should lower `limit` (500, 125, 31) until a page
+    fits, and keep that value for later relists.
+    """
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     answers = [
         too_large,
@@ -148,7 +158,9 @@ async def test_oversized_pages_reduce_the_page_size() -> None:
 @pytest.mark.parametrize("bug", [AttributeError("x"), TypeError("x"), NameError("x")], ids=repr)
 @pytest.mark.parametrize("before", [[], [START]], ids=["list", "watch"])
 async def test_programming_error_in_a_source_stops_the_reflector(bug: Exception, before: list[Any]) -> None:
-    """When a source raises an error that indicates a bug, it should stop with it, because retries would hide the bug."""
+    """When a ListerWatcher raises AttributeError, TypeError or NameError, the reflector should stop with that
+    exception, because retries would hide the bug.
+    """
     with pytest.raises(type(bug)) as caught:
         async with running(Source([*before, bug])) as one:
             await one.until(100)
@@ -174,7 +186,9 @@ async def test_health_tracks_contact_and_consecutive_failures() -> None:
 
 
 async def test_requests_are_counted_by_verb_and_outcome() -> None:
-    """When requests end, they should be counted by verb and outcome."""
+    """When a LIST or WATCH ends, the reflector should count it in the request metric by verb and outcome, such as
+    ("list", "503") or ("watch", "ok").
+    """
     answers = [
         ApiError("no", status=503),
         TimeoutError(),

@@ -108,8 +108,9 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
 def test_list_requests_the_right_resource_version(
     lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool
 ) -> None:
-    """When `ReflectorState` prepares a LIST, it should request either the latest state or one not older than the cache.
-    It should use resourceVersion "0" only for the first LIST, and only with `consistent_first_list=False`.
+    """When `ReflectorState` chooses the resourceVersion of a LIST, it should use "" (the latest state) or the cache's
+    own version, so that the cache never goes back in time. Only the first LIST with `consistent_first_list=False` may
+    use "0".
     """
     state = ReflectorState("x", StreamingLists(enabled=False), consistent_first_list=consistent)
     lead_up(state)
@@ -175,8 +176,8 @@ REFUSALS = [
 def test_rejection_causes_a_list_only_if_that_can_help(
     phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool
 ) -> None:
-    """When a request fails, `ReflectorState` should choose a LIST next only if a LIST can help, and discard its
-    resource version only if the server rejected that version, for example with 410.
+    """When a request fails, `ReflectorState` should decide from the error whether to watch or to relist next. It should
+    discard its resource version only if the server rejected that version, for example with 410.
     """
     state = synced("40")
     assert state.on_error(phase, error, 0) is not delayed
@@ -243,8 +244,9 @@ def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: P
     ],
 )
 def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase) -> None:
-    """When three streaming lists fail and an ordinary LIST succeeds, `ReflectorState` should use streaming for the next
-    relist only if the errors indicated an outage, such as 502 or a refused connection, but not a timeout.
+    """When the reflector has fallen back to a LIST because three streaming lists failed during an outage (502,
+    connection refused), it should try streaming again at the next relist. After timeouts or unknown errors, it should
+    stay with LIST.
     """
     state = new(streaming=True)
     for _ in range(3):
@@ -257,8 +259,8 @@ def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase)
 
 
 def test_watch_gets_a_turn_after_a_failed_list() -> None:
-    """When so much time has passed since a failed LIST that the next LIST is already due, `ReflectorState` should still
-    try one watch first.
+    """When watches and LISTs both keep failing, `ReflectorState` should try a watch between two LISTs, even if the
+    second LIST is already due.
     """
     state = synced()
     for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
@@ -270,8 +272,8 @@ def test_watch_gets_a_turn_after_a_failed_list() -> None:
 
 @pytest.mark.parametrize(("between", "at_once"), [(BROKEN, True), (UNAVAILABLE, True), (LOST, False)])
 def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: bool) -> None:
-    """When a watch gets a second 410 after an unrelated failure such as a 503, `ReflectorState` should relist without
-    backoff, unless that failure, such as an unreadable event, also required a relist.
+    """When watches fail with 410, then 503, then 410 again, `ReflectorState` should relist without backoff, because the
+    outage explains the second 410. If the error in between was an unreadable event, it should back off first.
     """
     state = synced()
     state.on_error(Phase.WATCH, EXPIRED, 0)
@@ -336,7 +338,9 @@ def test_third_failed_watch_causes_a_list(error: Exception, lived: float) -> Non
 
 
 def test_watch_is_retried_if_the_list_fails_too() -> None:
-    """When failed watches cause a LIST that also fails, it should try a watch again."""
+    """When three failed watches trigger a relist and that LIST fails too, `ReflectorState` should go back to trying a
+    watch.
+    """
     state = synced()
     for _ in range(FAILED_WATCHES):
         watched(state, 0.0, error=BROKEN)
@@ -346,8 +350,9 @@ def test_watch_is_retried_if_the_list_fails_too() -> None:
 
 @pytest.mark.parametrize("progress", ["moved", "late", "clean"])
 def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None:
-    """When a watch advances the resource version, delivers an event after its first second, or ends without an error,
-    `ReflectorState` should reset the count of failed watches that triggers a relist at three.
+    """When two watches fail and the next one works, `ReflectorState` should wait for three new failures before it
+    relists. A watch works if it advances the resource version, delivers an event after its first second, or ends
+    without an error.
     """
     state = synced()
     for _ in range(2):
@@ -394,8 +399,8 @@ def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception]
 
 
 def test_watches_that_only_replay_events_cause_a_list() -> None:
-    """When every watch ends within a second, so that its events may be mere replays, `ReflectorState` should relist
-    after ten minutes, even if the resource version has advanced.
+    """When every watch for ten minutes delivers events but ends within a second, `ReflectorState` should relist,
+    because such short watches do not prove that the cache is up to date.
     """
     for versions in ("", "41", ""), ("41", "42", "43"):
         state = synced()
@@ -424,8 +429,8 @@ def test_unreadable_event_causes_a_list() -> None:
 
 
 def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
-    """When a relist is requested, it should list before the next watch, but return to watching if the lists keep
-    failing.
+    """When `ReflectorState.request_list(2)` asks for a relist with two attempts, the next request should be a LIST.
+    After one successful or two failed LISTs, the next request should be a watch.
     """
     state = synced()
     state.request_list(2)
@@ -457,8 +462,8 @@ def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
 def test_silent_watches_cause_a_version_check(
     bookmarks_before: bool, watches: list[tuple[float, bool]], after: Phase, error: Exception | None
 ) -> None:
-    """When a server has sent bookmarks before, but watches then stay silent for a whole watch timeout in total,
-    `ReflectorState` should query the server's resource version, to detect a restore from backup.
+    """When a server that used to send bookmarks sends nothing for five minutes, on one watch or across several,
+    `ReflectorState` should query the server's resource version, to detect an etcd restore.
 
     Whether the server ended them or a proxy broke them; but then the third leads to a LIST, which tells more.
     """
@@ -488,8 +493,8 @@ def test_silent_watches_cause_a_version_check(
     ],
 )
 def test_lower_server_version_causes_a_relist(ours: str, theirs: str, restored: bool) -> None:
-    """When the server's resource version is lower than the cache's, it should assume a restore and list the latest
-    state.
+    """When the server's resource version is lower than the cache's, `ReflectorState` should assume that etcd was
+    restored from a backup, and list the latest state.
     """
     state = synced(ours)
     state.on_version(theirs, 0)
@@ -504,8 +509,8 @@ def test_lower_server_version_causes_a_relist(ours: str, theirs: str, restored: 
 
 
 def test_two_unfinished_streams_disable_streaming(caplog: pytest.LogCaptureFixture) -> None:
-    """When two streaming lists end without their final bookmark and a LIST works, it should disable streaming, and warn
-    once.
+    """When two streaming lists break before their initial-events-end bookmark and an ordinary LIST then works,
+    `ReflectorState` should stop using streaming lists, and log one warning.
     """
     state = new("widgets", streaming=True)
     for after in (Phase.STREAM, Phase.LIST):
@@ -570,7 +575,9 @@ def test_each_phase_maps_to_its_api_verb(phase: Phase, verb: str) -> None:
     ],
 )
 def test_only_plain_decimals_are_comparable_versions(version: str, decimal: bool) -> None:
-    """When a resource version is not a plain decimal number, it should not count as comparable."""
+    """When `is_decimal` decides whether a resource version can be compared numerically, it should accept "999999", but
+    reject values such as "", "0", "007" and "abc-7".
+    """
     assert is_decimal(version) is decimal
 
 

@@ -18,8 +18,8 @@ def paused_at(now: float) -> Renewals:
 
 
 def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
-    """When a silent watch is reconnected as a precaution (a renewal) and gets 410 from a server that sends no
-    bookmarks, `Renewals` should disallow such reconnections for an hour.
+    """When the reflector reconnects a silent watch in case the connection is dead (a "renewal") and gets 410, it should
+    stop reconnecting silent watches for an hour, because each 410 costs a relist.
     """
     renewals = paused_at(100)
     assert not renewals.allowed(3699)
@@ -28,8 +28,8 @@ def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
 
 @pytest.mark.parametrize(("now", "allowed"), [(PAUSE_SECONDS - 1, False), (PAUSE_SECONDS, True)])
 def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool) -> None:
-    """When an ordinary watch gets 410 while renewals (precautionary reconnections of silent watches) are paused,
-    `Renewals` should extend the pause. If the pause has already ended, it should not start a new one.
+    """When the reconnecting of silent watches is paused and a watch gets 410, `Renewals` should extend the pause. The
+    same 410 after the pause has ended should not start a new pause.
     """
     renewals = paused_at(0)
     renewals.on_error("20", now, expired=True)
@@ -38,8 +38,8 @@ def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool
 
 @pytest.mark.parametrize(("now", "allowed"), [(1, True), (300, True), (301, False)])
 def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
-    """When a silent watch is reconnected as a precaution (a renewal) and gets 410 within five minutes of a bookmark,
-    `Renewals` should keep allowing such reconnections.
+    """When reconnecting a silent watch fails with 410, but a bookmark arrived in the last five minutes, `Renewals`
+    should keep allowing such reconnections, because the reconnection cannot have caused the 410.
     """
     renewals = Renewals()
     renewals.on_bookmark(0)
@@ -53,8 +53,8 @@ def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
     [(True, 297, False), (True, 298, True), (True, 302, True), (True, 303, False), (False, 900, True)],
 )
 def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float, allowed: bool) -> None:
-    """When a trial watch, which is left open to see whether the server honors `timeoutSeconds`, ends more than 2 s
-    early or late, `Renewals` should pause the reconnection of silent watches. An ordinary watch causes no pause.
+    """When the reflector leaves a watch open to test whether the server honors `timeoutSeconds`, and the watch ends
+    more than 2 s early or late, `Renewals` should stop reconnecting silent watches for a while.
     """
     renewals = Renewals()
     renewals.on_broken_end(first_without_end=trial)
@@ -67,8 +67,9 @@ def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float,
     [(1, WATCH_OVERDUE, True), (1, WATCH_OVERDUE + 1, False), (2, WATCH_OVERDUE + 1, True)],
 )
 def test_only_the_first_overdue_watch_starts_a_trial(watches: int, late: float, allowed: bool) -> None:
-    """When a watch outlasts its `timeoutSeconds` plus a grace period, the next watch should be left open even if it is
-    silent, as a trial of when the server ends it. A second overdue watch in a row should start no further trial.
+    """When a watch outlasts its `timeoutSeconds` by over 15 s, the reflector should leave the next watch open even if
+    it is silent, to learn when the server ends it. If that watch overruns too, silent watches should be reconnected
+    again.
     """
     state, now = ReflectorState("widgets", StreamingLists(enabled=False)), 0.0
     state.on_list("10", now)

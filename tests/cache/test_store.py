@@ -96,8 +96,8 @@ TABLE = {
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
-    """When a watch event or a relist makes an object valid, invalid or deleted, the cache should update its contents,
-    and send handlers the notifications that `TABLE` lists for that transition.
+    """When a watch event or a relist shows that an object is now valid, invalid or deleted, the cache should store the
+    new state and notify handlers accordingly. `TABLE` lists the cases.
     """
     before, event, delivered, delivered_late = row
     bench = Bench()
@@ -130,8 +130,8 @@ async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: st
     ids=["with its last state", "whose last state does not decode", "of another life, the delete of ours was missed"],
 )
 async def test_delete_delivers_the_final_or_last_known_state(event: Deleted[KubeObject], delivered: list):
-    """When a DELETED event arrives, it should deliver the final state, or the last known one with
-    `final_state_unknown`.
+    """When a DELETED event arrives, handlers should receive the object from that event. If that object cannot be
+    decoded or has a different UID, they should receive the cached object, flagged as `final_state_unknown`.
     """
     bench = Bench()
     await bench.relist(GOOD1)
@@ -142,7 +142,9 @@ async def test_delete_delivers_the_final_or_last_known_state(event: Deleted[Kube
 
 
 async def test_relist_delivers_deletes_first_and_adds_last():
-    """When a list replaces the store, it should deliver deletes, then quarantines, then updates, and then adds."""
+    """When a relist finds several kinds of change, handlers should be notified in this order: deleted objects, objects
+    that became invalid, updated objects, new objects.
+    """
     bench = Bench()
     lives = [good(obj(name, 1)) for name in ("gone", "turns-bad", "changed", "reborn", "same")]
     await bench.relist(*lives, bad(obj("bad", 1)))
@@ -198,7 +200,9 @@ async def test_store_is_final_before_handlers():
 
 
 async def test_unchanged_objects_stay_the_same_objects():
-    """When a relist brings an object unchanged, it should keep the stored one, without an event."""
+    """When a relist returns an object unchanged, the cache should keep the Python object that it already holds, and not
+    notify handlers.
+    """
     bench = Bench()
     await bench.relist(GOOD1, good(obj("b", 1)))
     before = dict(bench.cache.state.items)
@@ -271,7 +275,9 @@ def test_only_differing_known_uids_mean_a_recreated_object(one: str, other: str,
 
 
 async def test_unfinished_list_is_invisible():
-    """When a list is still arriving, it should show none of its objects to readers or handlers."""
+    """When only part of a relist has arrived, the cache should keep serving its old contents, and switch to the new
+    objects only once the list is complete.
+    """
     bench = Bench()
     await bench.relist(GOOD1)
     bench.delivered()
@@ -414,7 +420,9 @@ async def test_duplicate_index_name_is_rejected():
     ids=["raises", "no strings", "one string"],
 )
 async def test_object_is_stored_although_its_index_function_fails(function: Callable, caplog: pytest.LogCaptureFixture):
-    """When an index function fails for an object, it should store the object unindexed, and log the error once."""
+    """When an index function fails for an object, the cache should still store the object, omit it from only that
+    index, and log the error once.
+    """
     bench = Bench()
     bench.cache.add_index("broken", lambda one: ["fine"] if one["spec"].get("ok") else function(one))
     bench.cache.add_index("other", lambda _: ["all"])
@@ -453,7 +461,9 @@ async def test_bug_of_an_index_function_does_not_flood_the_log(caplog: pytest.Lo
 
 @pytest.mark.parametrize("by", ["watch", "relist"])
 async def test_failures_of_objects_that_are_gone_are_forgotten(by: str):
-    """When an object whose index function failed is deleted, it should forget that failure."""
+    """When an index function has failed for an object and the object is then deleted, the index should drop its record
+    of the failure.
+    """
     bench = Bench()
 
     def broken(_: object) -> list[str]:
@@ -545,7 +555,9 @@ async def test_readers_in_threads_see_a_consistent_store(fast_switching: None):
     "decode", [None, KubeObject.to_dict, lambda one: one["spec"]["n"]], ids=["none", "dict", "a part"]
 )
 async def test_reformatted_json_causes_no_update(decode: Callable | None) -> None:
-    """When a gateway reorders and reformats the JSON of each list, it should deliver updates only for real differences."""
+    """When a proxy reorders and indents the JSON of LIST responses, a relist should call `on_update` only for objects
+    whose content has really changed.
+    """
     fake = FakeListerWatcher(WIDGETS)
     for number in range(3):
         fake.create(f"o{number}", {"n": number, "m": {"x": 1, "y": [1.0, True]}})
@@ -631,8 +643,8 @@ def test_none_removes_an_object_from_the_index() -> None:
 def test_wrong_result_of_an_index_function_is_logged_once(
     found: Any, said: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an index function does not return a list of strings, it should log the index and the fix, with one
-    traceback.
+    """When an index function returns the wrong type for several objects, such as "x" instead of ["x"], the cache should
+    log one error that names the index and says what to return.
     """
     data = index(lambda _: found)
     with caplog.at_level(logging.ERROR):
@@ -658,7 +670,9 @@ def test_no_secret_is_quoted(wrapped: Callable[[str], Any], caplog: pytest.LogCa
 
 
 def test_mapping_from_an_index_function_is_rejected() -> None:
-    """When an index function returns any kind of mapping, it should reject it, because its values would be lost."""
+    """When an index function returns a custom `Mapping` instead of a list, the index should omit the object, instead of
+    indexing it under the mapping's keys.
+    """
 
     class Pairs(Mapping[str, int]):
         def __getitem__(self, key: str) -> int:
@@ -708,8 +722,8 @@ async def test_non_decimal_version_is_never_reached(version: str):
 
 
 async def test_event_without_a_key_makes_the_cache_incomplete():
-    """When a watch event has no readable namespace/name, the cache should count an unidentifiable object, which marks
-    the cache as incomplete, until the next relist.
+    """When a watch event has no readable namespace/name, the cache should record that it may be missing one object,
+    until the next relist.
     """
     bench = Bench()
     await bench.relist(good(obj("a")))

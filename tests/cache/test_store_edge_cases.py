@@ -37,8 +37,8 @@ async def test_list_counts_quarantined_and_unidentifiable_objects_as_undecodable
 async def test_only_a_slow_index_of_a_running_informer_is_built_later(
     running: bool, slow: bool, built: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `add_index` is called on a filled cache, it should build the index before returning. Only if that would
-    block the event loop for too long and the informer is running should it finish in a background task.
+    """When `add_index` on a running informer would block the event loop for too long, the index should be built in a
+    background task. In every other case, the index should be ready when `add_index` returns.
     """
     bench = Bench()
     await bench.relist(*(good(obj(f"widget-{number}")) for number in range(110)))
