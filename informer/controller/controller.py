@@ -108,7 +108,7 @@ class Controller(Runner, Generic[M]):
             changed,
             reads_withheld=True,
             on_removed=self._on_removed,
-            always_counts=self._has_lost_finalizer,
+            bypasses_changed=self._has_lost_finalizer,
         )
 
     # ------------------------------------------------------------------ public API

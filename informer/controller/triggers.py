@@ -63,14 +63,15 @@ class Triggers:
         *,
         reads_withheld: bool = False,
         on_removed: Callable[[Removed[Any]], None] | None = None,
-        always_counts: Callable[[Any, Any], bool] = lambda _old, _new: False,
+        bypasses_changed: Callable[[Any, Any], bool] = lambda _old, _new: False,
     ) -> None:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
         `keys` receives the object as the cache stores it. For a quarantined object, it receives the
         last valid state, if any, and also the `QuarantinedObject` if `reads_withheld` is true. `changed`
         receives the model's instance if there is a model. `on_removed` is called for each object that leaves the
-        cache. `changed` cannot suppress an update for whose old and new object `always_counts` is true.
+        cache. `changed` cannot suppress an update for whose old and new object `bypasses_changed` is true, unless the
+        running reconcile made that update itself.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
@@ -79,7 +80,7 @@ class Triggers:
             errors.error(error, f"controller %s: {what}", self.name, shown, extra={"controller": self.name})
 
         def is_unchanged(old: T, new: T) -> bool:
-            if changed is None or is_terminating(old) != is_terminating(new) or always_counts(old, new):
+            if changed is None or is_terminating(old) != is_terminating(new):
                 return False
             try:
                 return bool(changed(instance_of(old)) == changed(instance_of(new)))
@@ -89,6 +90,8 @@ class Triggers:
 
         def handle(change: Change[Any]) -> None:
             if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
+                if bypasses_changed(change.old, change.new):
+                    self._add_unless_own_write(change.new)
                 return
             states = _states(change, withheld=reads_withheld)
             if on_removed is not None and isinstance(change, Removed):
@@ -110,6 +113,14 @@ class Triggers:
         if reads_withheld:
             handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
         self.handlers.append(handler)
+
+    def _add_unless_own_write(self, obj: KubeObject) -> None:
+        """Enqueue an updated object. If it is being reconciled, let that reconcile tell whose update it was."""
+        run = self.runs.get(obj.key)
+        if run is None:
+            self.add(obj.key, priority=0)
+        else:
+            run.changes_unless_own.add((obj.uid, obj.resource_version))
 
     def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
         """Enqueue a key. If it is being reconciled, record the change instead, since it may be that reconcile's own

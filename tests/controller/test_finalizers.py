@@ -70,3 +70,25 @@ async def test_cleanup_sees_the_last_spec(server):
         server.delete(WEBSITES, "a", namespace="shop")
         await asyncio.sleep(10)
     assert (sizes, len(server.objects(WEBSITES))) == ([0, 1, 2, 3], 0)
+
+
+@pytest.mark.parametrize(("remover", "expected"), [("the reconcile", []), ("another client", [NAME])])
+async def test_only_another_clients_removal_bypasses_changed(server, remover, expected):
+    """When the finalizer is removed during a reconcile and `changed` compares only the spec, the controller should
+    restore the finalizer unless that reconcile removed it.
+    """
+    server.create(WEBSITES, website())
+    removals = [{"metadata": {"finalizers": None}}]
+
+    async def reconcile(_, context):
+        if removals and remover == "the reconcile":
+            await context.patch(removals.pop())
+        elif removals:
+            server.patch(WEBSITES, "a", removals.pop(), namespace="shop")
+        await asyncio.sleep(1)
+
+    async with operating(
+        server, reconcile, lambda _, controller: controller.finalizer(NAME, Calls()), changed=lambda site: site["spec"]
+    ):
+        await asyncio.sleep(5)
+    assert server.objects(WEBSITES)[0]["metadata"].get("finalizers", []) == expected
