@@ -158,6 +158,20 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
     assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
 
 
+async def test_status_instance_needs_no_permission_to_list(server):
+    """When Deployments may be listed only in another namespace, it should still write the status of one from `get`."""
+    create_deployment(server)
+    edit(server, "d", DEPLOYMENTS, status=INITIAL)
+    server.forbid(DEPLOYMENTS, "list", namespace="shop")
+
+    async def act(_, context):
+        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
+        await context.patch_object(DEPLOYMENTS, "d", {"status": evolve(status, size=2)}, subresource="status")
+
+    await once(server, act, lambda manager, _: manager.factory.informer(DEPLOYMENTS, namespace="ops"))
+    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2}
+
+
 async def test_status_write_in_flight_can_be_set_back(server):
     """When a reconcile writes back the status that it originally read while its own patch of `status.size` is still in
     flight, the size should be restored, and another client's change to a different field should be kept.
@@ -357,8 +371,9 @@ async def test_result_of_decode_is_not_the_whole_object(server, name, change):
 
 async def test_get_or_create_does_not_return_a_result_of_decode(server):
     """When an informer's `decode` function strips a ConfigMap's data from the cache, `get_or_create` should still
-    return the ConfigMap with its data, and write nothing.
+    return the ConfigMap with its data, write nothing, and need only the informer's RBAC permissions.
     """
+    server.forbid(CONFIG_MAPS, "get", "patch")
     create(server, {})
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -368,3 +383,20 @@ async def test_get_or_create_does_not_return_a_result_of_decode(server):
 
     found = await once(server, act, lambda manager, _: manager.factory.informer(CONFIG_MAPS, decode=only_metadata))
     assert (found.get("data"), [*filter(is_write, server.requests)]) == ({"a": "b"}, [])
+
+
+@pytest.mark.parametrize("options", [{"metadata_only": True}, {"decode": only_metadata}], ids=["metadata", "decode"])
+async def test_exact_accepts_a_field_that_the_cache_omits(server, options):
+    """When the cache omits the spec and no other client writes, `patch(exact=True)` of the spec should succeed after
+    the reconcile's own status write.
+    """
+    create(server, {"size": 1})
+
+    async def reconcile(_, context):
+        await context.patch_status({"failures": context.failures})
+        await context.patch({"spec": {"size": 2}}, exact=True)
+
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, **options), reconcile)
+        await asyncio.sleep(5)
+    assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}

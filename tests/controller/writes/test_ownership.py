@@ -276,14 +276,14 @@ async def test_a_skipped_write_returns_the_kind(server, verb):
 
 
 async def test_a_skipped_patch_needs_no_discovery(server):
-    """When the kind is unknown and discovery is forbidden, it should still skip a patch without an error."""
+    """When a built-in `Resource` has no kind and discovery fails, a skipped patch should still return the kind."""
     server.create(CONFIG_MAPS, THEIRS)
     resource = Resource("", "v1", "configmaps")
     async with stepping(server, owning(resource)) as step:
-        forbidden = faults.status_answer(403, "Forbidden", "no discovery")
-        server.faults.add(match(when=lambda request: not request.plural), forbidden, times=None)
+        unavailable = faults.status_answer(503, "ServiceUnavailable", "no discovery")
+        server.faults.add(match(when=lambda request: not request.plural), unavailable, times=None)
         found = await step(lambda context: context.patch_object(resource, "c", {"data": THEIRS["data"]}))
-    assert (found["data"], found.get("kind")) == (THEIRS["data"], None)
+    assert (found["data"], found.get("kind")) == (THEIRS["data"], "ConfigMap")
 
 
 NAME_ONLY = {"metadata": {"name": "c"}}

@@ -5,9 +5,9 @@ from __future__ import annotations
 from informer.client.discovery import Discovery
 from informer.client.lister_watcher import CallsApi
 from informer.codec.json_equality import canonical_json
-from informer.core.errors import ApiError, not_served
+from informer.core.errors import not_served
 from informer.core.objects import KubeObject
-from informer.core.resource import Resource
+from informer.core.resource import Resource, built_in_kind
 
 
 class KindLookup:
@@ -34,19 +34,17 @@ class KindLookup:
             self._kinds[resource] = kind
         return self._kinds[resource]
 
-    async def with_type_meta(self, resource: Resource, obj: KubeObject) -> KubeObject:
+    def with_type_meta(self, resource: Resource, obj: KubeObject) -> KubeObject:
         """Add `apiVersion` and `kind`, which the LIST items of built-in kinds lack (kubernetes#3030).
 
-        A skipped write returns such an item from a cache, and callers build owner references from the result.
+        A skipped write returns such an item from a cache, and callers build owner references from the result. This
+        does not use discovery, because a write that is skipped must not fail on a request that it does not need.
         """
         if obj.get("kind"):
             return obj
-        try:
-            kind = await self(resource)
-        except ApiError as error:
-            if error.status != 403:
-                raise
-            return obj  # a patch does not require permission to use discovery
+        kind = resource.kind or self._kinds.get(resource) or built_in_kind(resource)
+        if not kind:
+            return obj
         return KubeObject.parse(canonical_json(obj.to_dict() | {"apiVersion": resource.api_version, "kind": kind}))
 
     async def is_served(self, resource: Resource, api_version: str) -> bool:
