@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import math
 import selectors
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
@@ -55,6 +56,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
             test a timeout on a blocked thread. That also disables `hold`.
     """
 
+    _clock_resolution: float  # set by asyncio
+
     def __init__(self, *, grace: float = 0.001, silence_limit: float = 3.0, job_limit: float = 60.0) -> None:
         self._now = START
         self._jobs = 0
@@ -87,7 +90,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Run a function in an executor, and return a future for its result.
 
         Unless `wait_for_threads` is False, the clock is frozen until the function returns, even if the future is
-        cancelled.
+        cancelled. If `executor` is None, the loop uses a pool of its own, regardless of `set_default_executor`.
         """
         if executor is None:
             if self._executor is None:
@@ -116,6 +119,9 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def _jump(self, seconds: float) -> None:
         self._now += seconds
+        # asyncio runs the timers that are due before `time() + _clock_resolution`. After 194 days, that sum would round
+        # to `time()`, and a timer that is due exactly now would never run.
+        self._clock_resolution = max(self._clock_resolution, math.ulp(self._now))
 
     def _time_may_pass(self) -> bool:
         return self._jobs == 0 or not self.wait_for_threads

@@ -1,8 +1,9 @@
-"""`FakeDeployment` with operators that never run their `Manager`."""
+"""`FakeDeployment` with operators that never run their `Manager`, and in tests that run inside a pod."""
 
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
@@ -39,3 +40,23 @@ async def test_start_times_out_if_the_operator_never_runs_its_manager(
                 await deployment.stop()
         else:
             await deployment.stop()
+
+
+async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the Lease is in the namespace of a CI runner's pod, `role` and `take_lease` should still find it."""
+    file = tmp_path / "namespace"
+    file.write_text("ci")
+    monkeypatch.setattr("informer.controller.leaderelection.elector._NAMESPACE_FILE", file)
+
+    async def operate(manager: Manager) -> None:
+        async with manager:
+            await manager.run()
+
+    async with FakeApiServer() as server:
+        deployment = FakeDeployment(server)
+        first = await deployment.start(operate, [])
+        assert "leases" in server.role("operator", namespace="ops")
+        deployment.take_lease()
+        await asyncio.sleep(5)
+        assert not first.leads
+        await deployment.stop()

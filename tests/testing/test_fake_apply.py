@@ -196,3 +196,11 @@ async def test_omitted_list_item_is_removed_despite_an_edit(server: FakeApiServe
     await apply_containers(http, "ab")
     server.patch(PODS, "p", [{"op": "replace", "path": "/spec/containers/1/image", "value": "y"}])
     assert await apply_containers(http, "a") == "a"
+
+
+@pytest.mark.parametrize("force", ["false", "true"])
+async def test_status_in_an_apply_of_the_main_resource_is_ignored(http: Http, force: str):
+    """When an apply of the main resource includes a status, it should neither conflict nor change its ownership."""
+    await apply(http, widget("a", size=1))
+    _, ready = await apply(http, widget("a") | {"status": {"ready": True}}, manager="other", path=f"{PATH}/a/status")
+    assert await apply(http, widget("a", size=1) | {"status": {"ready": False}}, force=force) == (200, ready)

@@ -3,6 +3,7 @@ from __future__ import annotations
 import pytest
 
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, Resource, WatchOptions
+from informer.resources import EVENTS, JOBS
 from informer.testing import FakeApiServer
 
 from .conftest import CLUSTERS, PODS, WIDGETS, Http, widget
@@ -338,3 +339,25 @@ async def test_version_zero_with_a_continue_token_is_accepted(server: FakeApiSer
     _, first = await http("GET", PATH, limit="1")
     _, second = await http("GET", PATH, resourceVersion="0", **{"continue": first["metadata"]["continue"]})
     assert names(second) == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("path", "selector", "name"),
+    [
+        ("/api/v1/events", "source=kubelet", "a"),
+        ("/api/v1/events", "source=operator", "b"),
+        ("/apis/batch/v1/jobs", "status.successful=1", "a"),
+        ("/apis/batch/v1/jobs", "status.successful=0", "b"),
+    ],
+)
+async def test_selector_finds_a_field_stored_under_another_name(
+    server: FakeApiServer, http: Http, path: str, selector: str, name: str
+):
+    """When a selector names an Event's `source` or a Job's `status.successful`, it should filter as Kubernetes does."""
+    server.add_resource(EVENTS)
+    server.add_resource(JOBS)
+    server.create(EVENTS, {"metadata": {"name": "a"}, "source": {"component": "kubelet"}})
+    server.create(EVENTS, {"metadata": {"name": "b"}, "reportingComponent": "operator"})
+    server.create(JOBS, {"metadata": {"name": "a"}, "status": {"succeeded": 1}})
+    server.create(JOBS, {"metadata": {"name": "b"}})
+    assert names((await http("GET", path, fieldSelector=selector))[1]) == [name]

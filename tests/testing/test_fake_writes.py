@@ -3,10 +3,12 @@ from __future__ import annotations
 import asyncio
 import json
 from datetime import datetime, timedelta
+from types import MappingProxyType
 
 import pytest
 
 from informer.core.resource import Resource
+from informer.resources import SERVICES
 from informer.testing import FakeApiServer, FakeCluster, StatusError, now
 
 from .conftest import CLUSTERS, PODS, WIDGETS, Http, event, widget
@@ -590,3 +592,25 @@ def test_timestamps_are_in_utc(time: str):
     """When `now` returns a time with an offset, it should be converted to UTC. A naive time counts as UTC."""
     cluster = FakeCluster([WIDGETS], now=lambda: datetime.fromisoformat(time))
     assert cluster.create(WIDGETS, widget("a"))["metadata"]["creationTimestamp"] == "2026-01-01T10:00:00Z"
+
+
+async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServer):
+    """When a write adds an empty map to an immutable ConfigMap, it should be a no-op."""
+    server.add_resource(CONFIG_MAPS)
+    made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True, "binaryData": {}})
+    assert server.patch(CONFIG_MAPS, "a", {"binaryData": {}}) == made
+
+
+async def test_merge_patch_may_be_any_mapping(server: FakeApiServer):
+    """When a direct patch is a Mapping but not a dict, it should be merged like a dict."""
+    server.create(WIDGETS, widget("a", size=1))
+    patched = server.patch(WIDGETS, "a", MappingProxyType({"spec": {"more": 2}}), namespace="team-a")
+    assert patched["spec"] == {"size": 1, "more": 2}
+
+
+async def test_put_of_a_service_needs_no_resource_version(server: FakeApiServer, http: Http):
+    """When a Service is replaced without a `resourceVersion`, it should be accepted."""
+    server.add_resource(SERVICES)
+    server.create(SERVICES, {"metadata": {"name": "a"}})
+    body = {"metadata": {"name": "a"}, "spec": {"ports": [{"port": 80}]}}
+    assert (await http("PUT", "/api/v1/namespaces/default/services/a", body))[0] == 200

@@ -284,3 +284,11 @@ def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str],
     finally:
         kernel.close()
         loop.close()
+
+
+async def test_timers_still_fire_after_years():
+    """When the clock is so large that adding a nanosecond does not change it, a due timer should still fire."""
+    decade = 3650 * 86_400
+    await asyncio.sleep(decade)
+    await asyncio.sleep(0.5)
+    assert loop_time() == START + decade + 0.5

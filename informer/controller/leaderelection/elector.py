@@ -136,7 +136,7 @@ class LeaderElector:
         self.identity = identity or f"{socket.gethostname()}_{secrets.token_hex(4)}"
         self._api = api_client.find_api_client(api)
         self._name = name
-        self._namespace = namespace or _own_namespace()
+        self._namespace = namespace or own_namespace()
         self._lease_duration = int(lease_duration)
         self._renew_deadline = renew_deadline
         self._retry_period = retry_period
@@ -460,7 +460,8 @@ class Watchdog:
         self._function()
 
 
-def _own_namespace() -> str:
+def own_namespace() -> str:
+    """Return the namespace of this process's pod, or `default` outside a cluster."""
     try:
         return _NAMESPACE_FILE.read_text().strip() or "default"
     except OSError:

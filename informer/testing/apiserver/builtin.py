@@ -190,7 +190,7 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),
     ("", "serviceaccounts"): BuiltIn(delete_returns_object=True, status=False),
     ("", "services"): BuiltIn(
-        names=SERVICE_NAME, delete_returns_object=True, needs_version=True, selectable={"spec.clusterIP", "spec.type"}
+        names=SERVICE_NAME, delete_returns_object=True, selectable={"spec.clusterIP", "spec.type"}
     ),
     ("apps", "daemonsets"): _WORKLOAD,
     ("apps", "deployments"): evolve(_WORKLOAD, scale=True),

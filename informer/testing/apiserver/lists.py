@@ -38,10 +38,25 @@ def selection(served: Served, request: RecordedRequest) -> Selection:
         return (
             (not namespace or stored.key[0] == namespace)
             and (not label_text or labels(stored.labels))
-            and (not field_text or fields(stored.tree or _fields_of_unreadable(stored)))
+            and (not field_text or fields(_selectable_fields(served, stored)))
         )
 
     return selected
+
+
+def _selectable_fields(served: Served, stored: Stored) -> Mapping[str, Any]:
+    """Return an object as a field selector sees it. Two selectable fields are stored under other names."""
+    obj: Mapping[str, Any] = stored.tree or _fields_of_unreadable(stored)
+    match served.resource.group, served.resource.plural, obj:
+        case "", "events", {"source": {"component": component}} if component:
+            return {**obj, "source": component}
+        case "", "events", _:
+            return {**obj, "source": obj.get("reportingComponent")}
+        case "batch", "jobs", {"status": {"succeeded": int(succeeded)}}:
+            return {**obj, "status": {"successful": succeeded}}
+        case "batch", "jobs", _:
+            return {**obj, "status": {"successful": 0}}
+    return obj
 
 
 def _fields_of_unreadable(stored: Stored) -> dict[str, dict[str, str]]:

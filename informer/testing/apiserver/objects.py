@@ -298,6 +298,8 @@ class Objects:
             meta.pop(name, None)
         if options.subresource:
             config = {"metadata": {}, **{name: value for name, value in config.items() if name == "status"}}
+        elif served.has_status:
+            config.pop("status", None)  # it is not stored, so it must not conflict or take ownership either
         try:
             merged = owners.apply(before, config, manager, now, force=force)
         except Conflict as conflict:
@@ -502,6 +504,7 @@ class Objects:
         if served.built_in is None or not before.get("immutable"):
             return
         text = "field is immutable when `immutable` is set"
+        new = encoding.without_empty_maps(new)
         changed = [part for part in ("immutable", "data", "binaryData") if new.get(part) != before.get(part)]
         if changed:
             faults = [(part, "Forbidden", text) for part in changed]

@@ -26,7 +26,7 @@ def patched(target: Any, patch: Patch) -> Any:
 
 def merge_patch(target: Any, patch: Any) -> Any:
     """Return the result of a merge patch, in which null removes a field and a list replaces the whole list."""
-    if not isinstance(patch, dict):
+    if not isinstance(patch, Mapping):
         return copy.deepcopy(patch)
     result = dict(target) if isinstance(target, dict) else {}
     for name, value in patch.items():

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from attrs import evolve
 
+from informer.controller.leaderelection.elector import own_namespace
 from informer.testing.apiserver.requests import RecordedRequest
 
 VERBS: Final = ("get", "list", "watch", "create", "update", "patch", "delete", "deletecollection")
@@ -17,10 +18,10 @@ _FOLLOWS_CREATE: Final = {("coordination.k8s.io", "leases"): "update", ("", "eve
 
 
 def move_lease(request: RecordedRequest, lease: str, namespace: str) -> RecordedRequest:
-    """Return a request for this Lease in `default` as a pod in `namespace` would send it, and any other unchanged."""
-    is_for_leases = (request.group, request.plural, request.namespace) == ("coordination.k8s.io", "leases", "default")
+    """Return a request for the replicas' Lease as a pod in `namespace` would send it, and any other unchanged."""
+    is_for_leases = (request.group, request.plural) == ("coordination.k8s.io", "leases")
     is_for_lease = is_for_leases and (request.name == lease or request.verb == "create")  # a POST has no name
-    return evolve(request, namespace=namespace) if is_for_lease else request
+    return evolve(request, namespace=namespace) if is_for_lease and request.namespace == own_namespace() else request
 
 
 def role(
