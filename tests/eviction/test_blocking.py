@@ -43,7 +43,9 @@ def is_cordoned(server, node):
 
 
 def test_cordon_and_uncordon_patch_the_node(server, client):
-    """When a node is cordoned and uncordoned, it should change the node, and raise for one that does not exist."""
+    """When `blocking.cordon` or `blocking.uncordon` is called, it should update the node's `spec.unschedulable`.
+    Cordoning a node that does not exist should raise a 404 `ApiError`.
+    """
     blocking.cordon(client, "one")
     assert is_cordoned(server, "one")
     blocking.uncordon(client, "one")
@@ -53,7 +55,9 @@ def test_cordon_and_uncordon_patch_the_node(server, client):
 
 
 def test_callbacks_run_in_the_calling_thread(server, evictions, client):
-    """When callbacks are given, it should run them in the calling thread, and cordon only after `on_cordon` returns."""
+    """When `blocking.drain` is given `on_cordon` and `on_progress` callbacks, it should run them in the caller's
+    thread. It should cordon a node only after `on_cordon` has returned.
+    """
     threads, cordoned_before = set(), {}
 
     def on_cordon(node):
@@ -102,7 +106,9 @@ def test_arguments_are_forwarded(client, monkeypatch):
 
 
 def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
-    """When Ctrl-C interrupts a blocked drain, it should have ended its watches, so that no eviction can follow."""
+    """When Ctrl-C interrupts `blocking.drain` while a PDB blocks a pod, the drain should close its watches. The pod
+    should not be evicted later, even if the PDB is deleted.
+    """
     server.create(BUDGETS, budget("one", {"app": "one"}, allowed=0))
     reports = []
 
@@ -121,7 +127,9 @@ def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
 
 
 def test_ctrl_c_reports_the_eviction_in_flight(server, client):
-    """When Ctrl-C arrives while an eviction is in flight, it should still report that to `on_progress`."""
+    """When Ctrl-C interrupts `blocking.drain` during an eviction request, the last `on_progress` report should say that
+    the pod may have been evicted.
+    """
     reports = []
     server.add_subresource(PODS, "eviction", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):

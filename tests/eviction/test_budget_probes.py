@@ -38,8 +38,8 @@ def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
 
 
 def test_a_spared_pod_is_never_skipped(world) -> None:
-    """When a PDB allows no disruption but has enough healthy pods, `BudgetIndex` should skip the eviction of a ready
-    pod and still try an unready pod.
+    """When a PDB has enough healthy pods but `disruptionsAllowed: 0`, `BudgetIndex` (the PDB cache) should still choose
+    an unready pod for eviction, as Kubernetes permits. It should skip the ready pod.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=1))
     unready = pod("web-1", ready=False)
@@ -47,8 +47,8 @@ def test_a_spared_pod_is_never_skipped(world) -> None:
 
 
 def test_pods_take_turns_as_the_probe(world) -> None:
-    """When the server rejects each probe (an eviction sent although the cached PDB blocks it), `BudgetIndex` should
-    choose the least recently tried pod for the next probe.
+    """When a PDB keeps blocking two pods, `BudgetIndex` (the PDB cache) should alternate between them for its probes. A
+    probe is an eviction that is sent every 30 s in case the cached PDB is stale.
     """
     for expected in (FIRST, SECOND, FIRST):
         world.clock.advance(30)
@@ -57,8 +57,8 @@ def test_pods_take_turns_as_the_probe(world) -> None:
 
 
 def test_a_probe_is_reserved_for_five_seconds(world) -> None:
-    """When it is another node's turn to send a probe (an eviction sent although the cached PDB blocks it),
-    `BudgetIndex` should wait five seconds for that node, and then let this node send the probe.
+    """When it is node n2's turn to probe a blocking PDB, `BudgetIndex` (the PDB cache) should wait five seconds for n2
+    before it lets n1 probe instead. A probe is an eviction that is sent in case the cached PDB is stale.
     """
     respond(world, FIRST, BLOCKED)
     world.block("n2", SECOND)
@@ -71,8 +71,8 @@ def test_a_probe_is_reserved_for_five_seconds(world) -> None:
 
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
 def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, expected) -> None:
-    """When a PDB update allows no disruption, `BudgetIndex` should restart the 30 s wait for the next trial eviction
-    only if the PDB allowed disruptions before that update.
+    """When a PDB's `disruptionsAllowed` goes from 1 to 0, `BudgetIndex` should restart its 30 s probe timer, but not
+    for an update from 0 to 0. A probe is an eviction that is sent in case the cached PDB is stale.
     """
     world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
@@ -93,8 +93,8 @@ def test_a_pdb_that_needs_all_pods_has_each_tried_once(world, refusal, expected)
 
 @pytest.mark.parametrize(("healthy", "woken"), [(2, []), (1, ["n1"])])
 def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy, woken) -> None:
-    """When a PDB requires all of its pods and one becomes unhealthy, `BudgetIndex` should call `wake` for the waiting
-    node without shortening that node's retry delay.
+    """When a PDB requires all of its pods and one of them becomes unhealthy, `BudgetIndex` should call its `wake`
+    callback to enqueue the blocked node. The node's next eviction should still wait the full 30 s.
     """
     world.index.set(needs_all_pods())
     world.block("n1")
@@ -113,8 +113,8 @@ def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy,
     ],
 )
 def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting, current, retry_in) -> None:
-    """When a pod has run to completion, `release_finished` should shorten its node's retry delay only if a PDB blocked
-    that pod while it was running.
+    """When a PDB blocked a running pod that has since completed, `BudgetIndex.release_finished` should cut the node's
+    retry delay from 30 s to 1 s. Any other pod should leave the delay unchanged.
     """
     respond(world, rejected, BLOCKED)
     world.block("n1", waiting)
@@ -127,8 +127,8 @@ def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting,
     [(0, FIRST, None, ["n2"]), (1, FIRST, 0, []), (0, FINISHED, 0, []), (1, FINISHED, 1, [])],
 )
 def test_an_accepted_eviction_corrects_the_cached_status(world, allowed, evicted, headroom, woken) -> None:
-    """When the server accepts the eviction of a running pod, `BudgetIndex` should decrement the cached
-    `disruptionsAllowed`. If that was already 0, the cache is stale, so it should wake the other waiting nodes.
+    """When the server accepts the eviction of a running pod, `BudgetIndex` should decrement the PDB's cached
+    `disruptionsAllowed`. A value that was already 0 must be stale, so the other blocked nodes should be told to retry.
     """
     world.index.set(budget(allowed=allowed))
     world.block("n2", SECOND)

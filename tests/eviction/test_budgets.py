@@ -127,14 +127,18 @@ def test_verdict_predicts_the_api_server(
 def test_match_expressions_follow_kubernetes_semantics(
     world: IndexHarness, expression: Any, matching: Any, other: Any
 ) -> None:
-    """When a selector has expressions, they should mean what they mean to the server."""
+    """When a PDB's selector uses In, NotIn, Exists or DoesNotExist, `BudgetIndex` should match the same pods as
+    Kubernetes does.
+    """
     world.index.set(budget(selector={"matchExpressions": [{"key": "app", **expression}]}))
     assert world.index.verdict(pod(labels=matching)) == "blocked"
     assert world.index.verdict(pod(labels=other)) == "allowed"
 
 
 def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
-    """When PDBs and pods are a Kubernetes client's models, it should read them like dicts."""
+    """When `BudgetIndex` is given a `V1PodDisruptionBudget` and a `V1Pod` instead of dicts, it should still find that
+    the PDB blocks the pod.
+    """
     selector = V1LabelSelector(match_expressions=[V1LabelSelectorRequirement(key="app", operator="In", values=["web"])])
     world.index.set(
         V1PodDisruptionBudget(
@@ -157,7 +161,9 @@ def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
     "namespace", ["def*", "default,shop", "!shop", "Shop", "a.b", "", "n" * 64, "a/../b"], ids=ascii
 )
 def test_invalid_namespace_is_rejected(namespace: str) -> None:
-    """When a namespace name is invalid, it should raise, because the 404 would be mistaken for a deleted pod."""
+    """When `PodRef` is given an invalid namespace such as `def*`, it should raise a ValueError. Otherwise the eviction
+    would get a 404, which looks like an already deleted pod.
+    """
     with pytest.raises(ValueError, match="which no namespace can be called"):
         PodRef(name="web-0", namespace=namespace, uid="u")
 
@@ -171,13 +177,15 @@ def test_non_string_namespace_is_rejected() -> None:
 
 
 def test_valid_namespace_is_accepted() -> None:
-    """When a namespace name is valid, it should accept the PodRef."""
+    """When a namespace is unusual but valid, such as `0`, `a--b` or a 63-character name, `PodRef` should accept it."""
     for namespace in ("0", "a--b", "n" * 63):
         assert PodRef(name="web-0", namespace=namespace, uid="u").key == f"{namespace}/web-0"
 
 
 def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
-    """When PDBs and pods are `KubeObject` instances, it should read them like dicts."""
+    """When a PDB and a pod come from an informer's cache as `KubeObject` instances, `BudgetIndex` and `PodRef.of`
+    should read the same fields from them as from dicts.
+    """
     objects = pytest.importorskip("informer.core.objects")
     import json
 
@@ -196,7 +204,7 @@ def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
 
 @pytest.mark.parametrize("missing", ["name", "namespace", "uid"])
 def test_pod_without_identity_is_rejected(missing: str) -> None:
-    """When a pod lacks its name, namespace or uid, it should raise an error that names the field."""
+    """When a pod lacks its name, namespace or uid, `PodRef.of` should raise a ValueError that names the field."""
     metadata = {"name": "web-0", "namespace": "default", "uid": "u"}
     del metadata[missing]
     with pytest.raises(ValueError, match=f"no metadata.{missing}"):
@@ -218,8 +226,8 @@ def test_stale_blocking_status_is_unknown() -> None:
 
 
 def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
-    """When the informer quarantines an invalid PDB, `BudgetIndex.verdict` should return "unknown" for pods in that
-    namespace until the PDB is fixed or deleted.
+    """When the informer quarantines a PDB (keeps it out of the cache as invalid), `BudgetIndex.verdict` should return
+    "unknown" for pods in that namespace. Fixing or deleting the PDB should restore the normal result.
     """
 
     class Entry:
@@ -236,14 +244,14 @@ def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -
 
 
 def test_pdb_without_a_namespace_is_rejected(world: IndexHarness) -> None:
-    """When a PDB has no namespace, it should raise a ValueError."""
+    """When `BudgetIndex.set` is given a PDB without a namespace, it should raise a ValueError."""
     with pytest.raises(ValueError, match="must have a metadata.namespace and a metadata.name"):
         world.index.set({"metadata": {"name": "web"}})
 
 
 def test_budget_of_names_only_a_pdb_that_restricts_the_pod(world) -> None:
-    """When a PDB matches a pod, `budget_of` should return that PDB unless the pod is exempt because it is unready, and
-    `headroom` should return the PDB's `disruptionsAllowed`.
+    """When a PDB has enough healthy pods, `BudgetIndex.budget_of` should name it for a ready pod, but return None for
+    an unready pod, which may be evicted anyway. `headroom` should return the PDB's `disruptionsAllowed`.
     """
     world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
     assert world.index.budget_of(pod()) == ("default", "web")
@@ -262,8 +270,8 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 
 
 def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> None:
-    """When a PDB allows a disruption again, `BudgetIndex` should call `wake` for the blocked node and end that node's
-    retry delay early.
+    """When a PDB's `disruptionsAllowed` rises from 0 to 1, `BudgetIndex` should end the blocked node's retry delay
+    early, and enqueue that node through the `wake` callback.
     """
     world.index.set(budget())
     world.block("n1")
@@ -290,7 +298,9 @@ def test_flapping_pdb_keeps_attempts_a_second_apart(world: IndexHarness) -> None
 
 
 def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness) -> None:
-    """When five nodes wait and the PDB allows two, the two that waited longest should be woken, then the next two."""
+    """When five nodes wait for a PDB and it starts to allow two disruptions, `BudgetIndex` should tell only the two
+    longest-waiting nodes to retry. The next two disruptions should go to the next two nodes.
+    """
     world.index.set(budget())
     for number in (3, 1, 5, 2, 4):
         world.block(f"n{number}")
@@ -305,7 +315,9 @@ def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness
 
 
 def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
-    """When a PDB for other pods or in another namespace allows disruptions, it should not wake the blocked node."""
+    """When one PDB blocks a node's pod and an unrelated PDB (other labels or another namespace) allows disruptions,
+    `BudgetIndex` should not tell the node to retry.
+    """
     world.index.set(budget())
     world.block("n1")
     world.index.set(budget("db", selector={"matchLabels": {"app": "db"}}, allowed=5))
@@ -325,7 +337,9 @@ def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
     ids=["stale", "negative", "no status"],
 )
 def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When a PDB's status is stale, missing or has a negative `disruptionsAllowed`, it should wake no blocked node."""
+    """When a PDB update has an outdated `observedGeneration`, an empty status or a negative `disruptionsAllowed`,
+    `BudgetIndex` should not tell the blocked node to retry its eviction.
+    """
     world.index.set(budget())
     world.block("n1")
     world.index.set(changed)
@@ -333,8 +347,8 @@ def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, 
 
 
 def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) -> None:
-    """When a PDB is deleted, `BudgetIndex` should wake a node that waited for it, unless another PDB still blocks that
-    node's pod.
+    """When two PDBs block a pod, `BudgetIndex` should tell the pod's node to retry after both PDBs are deleted, and not
+    after the first.
     """
     world.index.set(budget())
     world.index.set(budget("other"))
@@ -346,8 +360,8 @@ def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) ->
 
 
 def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
-    """When a PDB's selector stops matching a blocked pod, `BudgetIndex` should wake that pod's node, although the PDB
-    still allows no disruption.
+    """When a blocking PDB's selector is changed so that it no longer matches a pod, `BudgetIndex` should tell that
+    pod's node to retry the eviction.
     """
     world.index.set(budget())
     world.block("n1")
@@ -356,8 +370,8 @@ def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
 
 
 def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
-    """When an eviction is rejected before the watch delivers the PDB, `BudgetIndex` should still wake the pod's node
-    once that PDB allows a disruption.
+    """When a PDB rejects an eviction before the watch has delivered that PDB, `BudgetIndex` should still tell the pod's
+    node to retry once the PDB allows a disruption.
     """
     world.block("n1")
     world.index.set(budget())
@@ -367,8 +381,8 @@ def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
 
 
 def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
-    """When a blocked pod's labels are unknown, any PDB in its namespace that allows a disruption should wake the pod's
-    node.
+    """When a blocked pod was passed without its labels, so that its PDB is unknown, `BudgetIndex` should tell the pod's
+    node to retry as soon as any PDB in the namespace allows a disruption.
     """
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
@@ -377,8 +391,8 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: Index
 
 
 def test_headroom_during_the_attempt_is_not_missed(world: IndexHarness) -> None:
-    """When a PDB starts to allow a disruption while an eviction's rejection is still in flight, `BudgetIndex` should
-    wake the node and let it retry after 1 s instead of 30 s.
+    """When the watch shows that a PDB allows a disruption again just before an eviction's 429 arrives, `BudgetIndex`
+    should not miss that update. The node should be told to retry after 1 s instead of 30 s.
     """
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
@@ -410,8 +424,8 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
     ],
 )
 def test_deselection_during_the_attempt_wakes_the_key(world, before, method, changed, is_woken) -> None:
-    """When a PDB is deleted or changes its selector while an eviction is in flight, `BudgetIndex` should wake the node
-    if the change unblocks the pod, and only once.
+    """When a PDB is deleted or gets a new selector just before an eviction's rejection arrives, `BudgetIndex` should
+    tell the node once to retry. It should not do so if the change does not unblock the pod.
     """
     for one in before:
         world.index.set(one)
@@ -427,8 +441,8 @@ def test_deselection_during_the_attempt_wakes_the_key(world, before, method, cha
 
 
 def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> None:
-    """When the server rejects an eviction that the cached PDB status already allowed beforehand, `BudgetIndex` should
-    not wake the node, because the node would then retry every second.
+    """When the server rejects an eviction although the cached PDB allowed it all along, `BudgetIndex` should not tell
+    the node to retry early. Otherwise a stale cache would cause a retry every second.
     """
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -440,8 +454,8 @@ def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> Non
 
 
 def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
-    """When a PDB starts to allow one disruption while rejections for three nodes are in flight, `BudgetIndex` should
-    wake only one of those nodes.
+    """When a PDB starts to allow one disruption just before three nodes receive 429s for their evictions, `BudgetIndex`
+    should tell only one of those nodes to retry.
     """
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
@@ -496,7 +510,9 @@ def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
 
 
 def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> None:
-    """When another thread updates a PDB and `wake` calls back into the index, it should not deadlock."""
+    """When another thread updates a PDB in `BudgetIndex` and the user's `wake` callback calls `BudgetIndex.verdict`,
+    the two calls should not deadlock.
+    """
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
     index.set(budget())
@@ -519,7 +535,9 @@ def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> 
     ],
 )
 def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken) -> None:
-    """When a PDB stops protecting unready pods, it should wake their nodes, and keep its disruptions for ready pods."""
+    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, `BudgetIndex` should tell
+    those pods' nodes to retry. These retries should not count against `disruptionsAllowed`.
+    """
     world.index.set(budget(currentHealthy=1, desiredHealthy=2))
     for node, is_ready in [("n1", False), ("n2", True), ("n3", False)]:
         world.block(node, pod(f"web-{node}", ready=is_ready))
@@ -528,7 +546,9 @@ def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken
 
 
 def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> None:
-    """When a node waits for a PDB that the index has not seen, it should not be woken by a PDB of other pods."""
+    """When a node is blocked by a PDB that is not cached yet, and a PDB for other pods allows a disruption,
+    `BudgetIndex` should not tell the node to retry.
+    """
     world.block("n1")
     world.index.set(budget("db", DB, allowed=1))
     assert world.take_woken() == []
@@ -538,7 +558,9 @@ def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> No
 
 
 async def test_predicted_rejection_sends_no_request(world: IndexHarness) -> None:
-    """When a PDB is known to block a pod, it should skip the request and still delay the node."""
+    """When the cached PDB allows no disruption, `evict_node` should report the pod as blocked without sending its
+    eviction, and request a requeue after 30 s.
+    """
     api = FakeApi()
     world.index.set(budget())
     result = await evict_node(api, "n1", [pod("web-0"), pod("free", {})], throttle=world.throttle, budgets=world.index)
@@ -552,7 +574,9 @@ async def test_predicted_rejection_sends_no_request(world: IndexHarness) -> None
 
 
 async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None:
-    """When two PDBs select a pod, it should report both names without sending an eviction."""
+    """When two cached PDBs match the same pod, `evict_node` should report the pod as blocked and name both PDBs,
+    without sending an eviction.
+    """
     api = FakeApi()
     world.index.set(budget("b", allowed=9))
     world.index.set(budget("a", allowed=9))
@@ -596,8 +620,8 @@ async def test_blocking_pdb_is_probed_periodically() -> None:
 
 
 async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> None:
-    """When a trial eviction succeeds although the cached PDB allows no disruption, `evict_node` should evict the PDB's
-    other pods in the same call.
+    """When the cached PDB allows no disruption, `evict_node` should try one eviction after 30 s in case the cache is
+    stale. If that succeeds, the same call should evict the PDB's other pods too.
     """
     api = FakeApi()
     world.index.set(budget())
@@ -637,8 +661,8 @@ async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
 
 
 async def test_timed_out_probe_ends_the_pass(world: IndexHarness) -> None:
-    """When the cached PDB allows no disruption and the periodic trial eviction times out, `evict_node` should not try
-    the PDB's other pods.
+    """When `evict_node` sends one eviction to check whether a PDB still blocks and that request times out, it should
+    not try the PDB's other pods in the same call.
     """
     api = FakeApi({f"web-{number}": TimeoutError() for number in range(20)})
     world.index.set(budget())
@@ -654,7 +678,9 @@ POLICY_DENIAL = error_response(422, "ValidatingAdmissionPolicy 'hold' with bindi
 
 @pytest.mark.parametrize("denial", [WEBHOOK_DENIAL, POLICY_DENIAL], ids=["webhook", "policy"])
 async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(world, denial) -> None:
-    """When a PDB allows one disruption and admission denies the first pod, it should evict exactly one other pod."""
+    """When a PDB allows one disruption and an admission webhook or policy denies the first pod's eviction, `evict_node`
+    should evict exactly one other pod instead.
+    """
     api = FakeApi({"web-0": denial})
     world.index.set(budget(allowed=1))
     pods = [pod(f"web-{number}") for number in range(3)]
@@ -664,8 +690,8 @@ async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(worl
 
 
 async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
-    """When the cached PDB allows no disruption and a webhook denies the periodic trial eviction, `evict_node` should
-    not try the PDB's other pods.
+    """When `evict_node` sends one eviction to check whether a PDB still blocks and a webhook denies that request, it
+    should not try the PDB's other pods in the same call.
     """
     api = FakeApi({"web-0": WEBHOOK_DENIAL})
     world.index.set(budget())
@@ -689,7 +715,9 @@ async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
 async def test_empty_selector_depends_on_the_api_version(
     resource: Resource, fed: str, verdict: str, evicted: bool
 ) -> None:
-    """When a listed PDB has an empty selector, it should select all pods in policy/v1 and none in policy/v1beta1."""
+    """When a PDB has an empty selector, `BudgetIndex` should match it to all pods in policy/v1 and to none in
+    policy/v1beta1. If the API version is not known, `verdict` should return "unknown".
+    """
     async with FakeApiServer([PODS, resource], bookmark_period=None) as server, server.api_client() as api:
         FakeEvictions(server, budgets=resource)
         server.create(resource, {**fake_budget("all", {}, allowed=0), "spec": {"selector": {}}})
@@ -710,6 +738,6 @@ async def test_empty_selector_depends_on_the_api_version(
 
 
 def test_another_resource_is_not_followed(world: IndexHarness) -> None:
-    """When `follow` is given a pod informer, it should raise instead of treating pods as PDBs."""
+    """When `BudgetIndex.follow` is given a pod informer instead of a PDB informer, it should raise a ValueError."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))

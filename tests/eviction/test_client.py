@@ -42,7 +42,9 @@ def posts(server: FakeApiServer) -> list[Any]:
 
 
 async def test_only_the_unprotected_pod_is_evicted(server: FakeApiServer, api: Any) -> None:
-    """When a PDB protects one of two pods, it should evict the other, and name the PDB in the rejection."""
+    """When a PDB blocks one of a node's two pods, `evict_node` should evict the other pod, and report the PDB's name
+    for the blocked one.
+    """
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     pods = [create(server, "db-0", "db"), create(server, "web-0")]
     result = await evict_node(api, "n1", pods, throttle=EvictionThrottle(30))
@@ -73,7 +75,7 @@ async def test_dry_run_keeps_the_pod(server: FakeApiServer, api: Any) -> None:
 async def test_client_retries_never_repeat_an_eviction(
     server: FakeApiServer, client: str, fault: Any, kind: RefusalKind
 ) -> None:
-    """When the server fails, and though the client is configured to retry, one eviction should be one request."""
+    """When an eviction fails, `evict` should send only one POST, even if the Kubernetes client has `retries=3`."""
     pod = create(server, "web-0")
     server.faults.add(POST, fault, times=None)
     async with open_client(client, server.url, retries=3, client_go_retries=True) as api:
@@ -101,7 +103,9 @@ async def test_blocking_client_is_rejected(client: str) -> None:
 async def test_expired_token_is_refreshed(
     server: FakeApiServer, client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the token has run out and no informer shares the client, the eviction should fetch a fresh one itself."""
+    """When the client's token has expired and the kubeconfig has a new one, `evict` should load the new token and
+    succeed, without relying on an informer to refresh it.
+    """
     kubeconfig = server.kubeconfig(tmp_path / "kubeconfig", token="old")
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
     async with await open_configured(client, str(kubeconfig)) as api:
@@ -121,7 +125,9 @@ async def test_truncated_error_response_is_transient(server: FakeApiServer, api:
 
 
 async def test_disrupted_pods_backlog_counts_as_a_pdb_rejection(server: FakeApiServer, api: Any) -> None:
-    """When the server responds 403 because the disruption controller is behind, it should wait the usual interval."""
+    """When an eviction gets a 403 because the PDB's `status.disruptedPods` has too many entries, `evict_node` should
+    treat it as a blocking PDB and requeue after the normal 30 s.
+    """
     full = budget("web", {"app": "web"}, allowed=1)
     full["status"]["disruptedPods"] = {f"old-{number}": "2026-01-01T00:00:00Z" for number in range(2001)}
     server.create(BUDGETS, full)

@@ -58,20 +58,24 @@ def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: fl
 
 
 def test_deadline_without_a_start_never_expires() -> None:
-    """When there is no start time, it should never expire, even with a timeout of zero."""
+    """When `Deadline.since` is given None as its start, the deadline should never expire, even with a zero timeout."""
     for zero in ("unlimited", "expired"):
         deadline = Deadline.since(None, 0, zero=zero)
         assert (deadline.expired, deadline.remaining(), deadline.clamp(Requeue.DONE)) == (False, None, Requeue.DONE)
 
 
 def test_a_start_in_the_future_leaves_at_most_the_whole_timeout() -> None:
-    """When another writer's clock is ahead, it should not wait longer than the timeout."""
+    """When the start time is 30 s in the future because of clock skew, a `Deadline` with a 10 s timeout should have 10
+    s remaining, not 40 s.
+    """
     deadline = Deadline.since(START + timedelta(seconds=30), 10, now=START, clock=Clock())
     assert deadline.remaining() == 10
 
 
 def test_a_restart_recomputes_from_the_stored_start() -> None:
-    """When the process restarts, it should compute the remaining time from the stored start time."""
+    """When a `Deadline` is rebuilt from a stored start time, as after a restart, it should subtract the time that has
+    already passed from its timeout.
+    """
     deadline = Deadline.since(START, 7200, now=START + timedelta(seconds=7195), clock=Clock())
     assert deadline.remaining() == 5
     late = Deadline.since(START, 7200, now=START + timedelta(days=1), clock=Clock())
@@ -115,7 +119,9 @@ def test_time_zones_do_not_matter() -> None:
 
 
 def test_earliest_returns_the_first_deadline() -> None:
-    """When given several deadlines, it should return the earliest, and an unlimited deadline if given none."""
+    """When `Deadline.earliest` is given several deadlines, it should return the one that expires first. With no
+    arguments, it should return a deadline that never expires.
+    """
     clock = Clock()
     ten, five, none = (Deadline.since(START, limit, now=START, clock=clock) for limit in (10, 5, None))
     assert Deadline.earliest(ten, none, five) == five
@@ -125,13 +131,17 @@ def test_earliest_returns_the_first_deadline() -> None:
 
 @pytest.mark.parametrize("timeout", [-1, math.nan, math.inf, True, "10s", timedelta(seconds=-1)])
 def test_invalid_timeout_is_rejected(timeout: Any) -> None:
-    """When a timeout is invalid, it should raise instead of treating it as unlimited."""
+    """When `Deadline.since` is given a timeout such as -1, NaN or "10s", it should raise a ValueError instead of
+    creating a deadline that never expires.
+    """
     with pytest.raises(ValueError, match="timeout"):
         Deadline.since(START, timeout)
 
 
 def test_naive_datetime_is_rejected() -> None:
-    """When a datetime is naive or `zero` is unknown, it should raise an error that names the argument."""
+    """When `Deadline.since` is given a datetime without a time zone, or an invalid option such as `zero="never"`, it
+    should raise a ValueError that names the argument.
+    """
     with pytest.raises(ValueError, match="started_at must have a time zone"):
         Deadline.since(datetime(2026, 1, 1), 10)  # noqa: DTZ001 - the mistake under test
     with pytest.raises(ValueError, match="now must have a time zone"):
@@ -144,7 +154,9 @@ def test_naive_datetime_is_rejected() -> None:
     "moment", [1796000000.0, 0, "2026-01-01T00:00:00Z", datetime(2026, 1, 1, tzinfo=UTC).date(), timedelta(1), True]
 )
 def test_non_datetime_is_rejected(moment: object) -> None:
-    """When a time is not a datetime, it should name the argument and show how to convert it."""
+    """When `Deadline.since` is given a Unix timestamp or a string instead of a datetime, it should raise a TypeError
+    that names the argument and shows how to get a datetime.
+    """
     with pytest.raises(TypeError, match=r"started_at must be a timezone-aware datetime, not .*datetime\.now\(UTC\)"):
         Deadline.since(moment, 60)  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(
@@ -154,7 +166,9 @@ def test_non_datetime_is_rejected(moment: object) -> None:
 
 
 def test_the_real_clocks_are_the_default() -> None:
-    """When no clock is given, it should use the present and the monotonic clock."""
+    """When `Deadline.since` is called without `now` and `clock`, it should use the system's clocks, so that a 60 s
+    deadline that starts now has about 60 s remaining.
+    """
     left = Deadline.since(datetime.now(UTC), 60).remaining()
     assert left is not None
     assert 59 < left <= 60

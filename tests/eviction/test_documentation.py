@@ -19,7 +19,7 @@ def test_module_doctests_pass(name: str) -> None:
 
 
 def test_public_names_are_sorted_and_documented() -> None:
-    """When everything is imported, each public name should be there, sorted, and documented."""
+    """When a name is in `eviction.__all__`, it should exist and have a docstring. The list should be sorted."""
     assert sorted(eviction.__all__) == list(eviction.__all__)
     for name in eviction.__all__:
         assert getattr(eviction, name).__doc__, name

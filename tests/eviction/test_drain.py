@@ -65,8 +65,8 @@ def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
 
 
 async def test_blocked_node_is_tried_once_per_interval() -> None:
-    """When a blocked node is reconciled every 2 s for ten minutes, it should make at most 21 attempts and report the
-    same message in all 300 passes.
+    """When a PDB blocks a node that is reconciled every 2 s for ten minutes, `evict_node` should send evictions only
+    every 30 s. All 300 reconciles should get the same status message.
     """
     api = FakeApi()
     operator = Operator(api, {"n1": blocked_pods(20, api.answers)}, throttle())  # type: ignore[arg-type]  # answers are responses
@@ -79,7 +79,9 @@ async def test_blocked_node_is_tried_once_per_interval() -> None:
 
 @pytest.mark.parametrize("latency", [0.0, 0.7], ids=["at once", "answers take 0.7 s"])
 async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latency: float) -> None:
-    """When one node is blocked, it should evict another node's pods without extra delay."""
+    """When a PDB blocks one node, an operator that uses `evict_node` should evict pods on other nodes just as quickly
+    as without the blocked node.
+    """
 
     async def slow() -> Response:
         await asyncio.sleep(latency)
@@ -115,7 +117,9 @@ async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latenc
 
 
 async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
-    """When the drain timeout is 10 s and the throttle interval is 30 s, it should notice the timeout at 10 s."""
+    """When a drain's timeout is 9 s and its blocked eviction is retried only every 30 s, the operator should still
+    notice the timeout after 9 s.
+    """
     api = FakeApi()
     operator = Operator(api, {"n1": blocked_pods(1, api.answers)}, throttle())  # type: ignore[arg-type]  # as above
     loop = asyncio.get_running_loop()
@@ -126,7 +130,7 @@ async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
 
 
 async def test_one_refused_pod_does_not_hold_up_its_siblings() -> None:
-    """When one of twenty evictions is rejected, it should evict the other nineteen pods in the first pass."""
+    """When one of twenty evictions is rejected, `evict_node` should evict the other nineteen pods in the same call."""
     api = FakeApi()
     pods = blocked_pods(1, api.answers) + [pod(f"web-{number}") for number in range(19)]  # type: ignore[arg-type]  # as above
     operator = Operator(api, {"n1": pods}, throttle())
@@ -137,7 +141,9 @@ async def test_one_refused_pod_does_not_hold_up_its_siblings() -> None:
 
 
 async def test_a_restart_costs_one_attempt() -> None:
-    """When the operator restarts in the middle of an interval, it should try once and then keep to its interval again."""
+    """When an operator restarts during a blocked node's 30 s retry delay, it should retry the eviction immediately, and
+    then every 30 s again.
+    """
     api = FakeApi()
     pods = blocked_pods(1, api.answers)  # type: ignore[arg-type]  # as above
     before, after = Operator(api, {"n1": list(pods)}, throttle()), Operator(api, {"n1": list(pods)}, throttle())

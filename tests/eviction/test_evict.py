@@ -58,7 +58,9 @@ def outcomes(result: NodeResult) -> dict[str, str]:
 
 
 async def test_request_has_a_uid_precondition_and_a_timeout(api: FakeApi) -> None:
-    """When a pod is evicted, it should send a UID precondition, set a timeout and request the raw response."""
+    """When `evict` sends an Eviction, it should include the pod's UID as a precondition, and call the client with a
+    request timeout and `_preload_content=False`.
+    """
     result = await evict(api, PodRef(name="web-0", namespace="team-a", uid="U1"), timeout=7, grace_period=0)
     assert result == EvictResult(PodRef(name="web-0", namespace="team-a", uid="U1"), Outcome.EVICTED)
     method, path, sent = api.calls[-1]
@@ -111,14 +113,16 @@ async def test_each_response_maps_to_an_outcome(
 
 
 async def test_a_terminating_pod_is_left_alone(api: FakeApi) -> None:
-    """When a pod is terminating, nothing should be sent."""
+    """When a pod is already terminating, `evict` should return TERMINATING without sending a request."""
     assert (await evict(api, pod("web-0", terminating=True))).outcome is Outcome.TERMINATING
     assert api.calls == []
 
 
 @pytest.mark.parametrize("limit", [20, timedelta(seconds=20)])
 async def test_missing_response_times_out_as_transient(api: FakeApi, limit: float | timedelta) -> None:
-    """When the server never responds, it should give up after the timeout and call the outcome unknown."""
+    """When the server never responds, `evict` should give up after its `timeout`, and return a TRANSIENT failure that
+    says that the pod may or may not have been evicted.
+    """
     api.answers["web-0"] = lambda: asyncio.sleep(3600)
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -154,7 +158,9 @@ async def test_cancellation_propagates(api: FakeApi) -> None:
 
 
 async def test_unexpected_exception_propagates(api: FakeApi) -> None:
-    """When the client raises an unexpected exception, it should propagate it instead of calling it transient."""
+    """When the client raises an unexpected exception such as KeyError, `evict` should propagate it instead of reporting
+    a retryable failure.
+    """
     api.answers["web-0"] = KeyError("bug")
     with pytest.raises(KeyError):
         await evict(api, pod("web-0"))
@@ -171,7 +177,9 @@ async def test_unexpected_exception_propagates(api: FakeApi) -> None:
 async def test_invalid_arguments_raise_before_any_request(
     api: FakeApi, change: dict[str, Any], error: type[Exception], text: str
 ) -> None:
-    """When an argument is invalid, it should be named before anything is sent."""
+    """When `evict` is given an invalid argument such as `timeout=0`, it should raise a ValueError that names the
+    argument, without sending a request.
+    """
     with pytest.raises(error, match=text):
         await evict(api, pod("web-0"), **change)
     assert api.calls == []
@@ -179,7 +187,9 @@ async def test_invalid_arguments_raise_before_any_request(
 
 @pytest.mark.parametrize("form", ["dict", "model", "informer's object", "reference"])
 async def test_every_pod_form_is_accepted(api: FakeApi, form: str) -> None:
-    """When a pod is a dict, a model, an informer's object or a PodRef, it should be accepted by both functions."""
+    """When a pod is passed as a dict, a `V1Pod`, an informer's `KubeObject` or a `PodRef`, both `evict` and
+    `evict_node` should evict it.
+    """
     body = {"metadata": {"name": "web-0", "namespace": "shop", "uid": "U1"}, "spec": {}}
     made: dict[str, Any] = {
         "dict": body,
@@ -203,7 +213,9 @@ async def test_every_pod_form_is_accepted(api: FakeApi, form: str) -> None:
     ids=["no uid", "a name", "a deployment"],
 )
 async def test_non_pod_is_rejected(api: FakeApi, pod: Any, text: str) -> None:
-    """When the argument is not a complete pod, it should raise before any request."""
+    """When `evict` or `evict_node` is given only a pod's name, a pod without a uid, or a Deployment, it should raise a
+    ValueError without sending a request.
+    """
     with pytest.raises(ValueError, match=text):
         await evict(api, pod)
     with pytest.raises(ValueError, match=text):
@@ -221,7 +233,7 @@ def test_pod_ref_is_keyword_only() -> None:
 
 
 async def test_api_object_is_accepted_as_a_client(api: FakeApi) -> None:
-    """When a CoreV1Api is passed, it should use its ApiClient."""
+    """When `evict` or `evict_node` is given a `CoreV1Api` instead of an `ApiClient`, it should still evict the pod."""
     core: Any = CoreV1Api(api)  # type: ignore[arg-type]  # a client in memory
     assert (await evict(core, pod("a"))).outcome is Outcome.EVICTED
     result = await evict_node(core, "n1", [pod("b")], throttle=EvictionThrottle())
@@ -251,8 +263,8 @@ async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> Non
 
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 async def test_discovery_is_asked_once_per_client(version: str) -> None:
-    """When the server has only policy/v1beta1, it should learn that from one discovery request before the first
-    eviction.
+    """When `evict` is called three times with one client, it should send one discovery request to choose between
+    policy/v1 and policy/v1beta1, and reuse the result.
     """
     api = FakeApi(version=version)
     for _ in range(3):
@@ -298,7 +310,7 @@ async def test_unhashable_client_skips_discovery() -> None:
 
 
 async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod of a node is rejected, the others should be evicted in the same pass."""
+    """When a PDB rejects one pod's eviction, `evict_node` should still evict the node's other pods in the same call."""
     api.answers = {"b": pdb_rejection(), "c": GONE}
     pods = [pod("d"), pod("c"), pod("b"), pod("a"), pod("e", terminating=True)]
     result = await evict_node(api, "n1", pods, throttle=throttle)
@@ -353,7 +365,9 @@ async def test_node_without_pods_to_evict_is_cleared(
 
 
 async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the deadline is nearer than the interval, it should requeue at the deadline, even if nothing is blocked."""
+    """When the drain's deadline is 10 s away, `evict_node` should request a requeue after 10 s instead of the usual 30
+    s. It should request that requeue even if every eviction succeeded.
+    """
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     for name in ("a", "free"):
@@ -365,7 +379,9 @@ async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionT
 
 
 async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the deadline has passed, it should neither consult the throttle nor send a request."""
+    """When the drain's deadline has passed, `evict_node` should send no eviction, even after the node's retry delay has
+    ended.
+    """
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     before = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
@@ -379,7 +395,9 @@ async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: Evicti
 
 
 async def test_a_call_in_flight_at_the_deadline_is_cut_off(api: FakeApi) -> None:
-    """When a request is in flight at the deadline, it should end the pass then and keep the other results."""
+    """When one eviction is still in flight at the deadline, `evict_node` should return at that moment. It should report
+    a transient failure for that pod, and the actual results for the others.
+    """
     loop = asyncio.get_running_loop()
     throttle = EvictionThrottle(30, clock=loop.time)
     api.answers = {"slow": lambda: asyncio.sleep(25), "busy": pdb_rejection()}
@@ -393,7 +411,7 @@ async def test_a_call_in_flight_at_the_deadline_is_cut_off(api: FakeApi) -> None
 
 
 async def test_concurrency_is_bounded(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When a node has many pods, no more requests than allowed should be under way, and all should be tried."""
+    """When `evict_node` is given 20 pods and `concurrency=4`, it should try all of them, at most four at a time."""
     running, most = 0, 0
 
     async def slow() -> Response:
@@ -429,14 +447,18 @@ async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: Eviction
 
 
 async def test_two_passes_at_once_send_one_batch(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When two reconciles handle a node concurrently, one should evict and the other should be throttled."""
+    """When two `evict_node` calls for the same node run concurrently, only one should send evictions. The other should
+    report that it was throttled.
+    """
     results = await asyncio.gather(*(evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle) for _ in range(2)))
     assert sorted(result.denied is None for result in results) == [False, True]
     assert len(api.evictions) == 2
 
 
 async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod has two PDBs and another is blocked by a single PDB, it should requeue after the normal interval."""
+    """When one pod matches two PDBs (retried after 300 s) and another pod is blocked by a single PDB (retried after 30
+    s), `evict_node` should request a requeue after 30 s.
+    """
     api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)
     alone = await evict_node(api, "n2", [pod("a")], throttle=throttle)
@@ -445,14 +467,18 @@ async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle
 
 
 async def test_with_the_throttle_off_a_blocked_node_does_not_spin(api: FakeApi, clock: Clock) -> None:
-    """When the throttle is disabled, it should requeue a blocked node after a second, not immediately."""
+    """When throttling is disabled with `EvictionThrottle(0)` and a PDB blocks a pod, `evict_node` should request a
+    requeue after one second, to avoid a hot loop.
+    """
     api.answers = {"a": pdb_rejection()}
     result = await evict_node(api, "n1", [pod("a")], throttle=EvictionThrottle(0, clock=clock))
     assert result.requeue == Requeue.after(1)
 
 
 def test_the_condition_text_is_short_and_stable() -> None:
-    """When many pods are blocked, the message should be sorted, truncated and independent of the server's pod counts."""
+    """When eight pods are blocked, `NodeResult.message` should list the first five by name, followed by "and 3 more".
+    The text should not change with the pods' order or the PDB's number of healthy pods.
+    """
     names = [f"web-{number}" for number in range(8)]
     texts = set()
     for healthy in (2, 3):
@@ -469,7 +495,9 @@ def test_the_condition_text_is_short_and_stable() -> None:
 
 @pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, pdb_rejection()], ids=["evicted", "overload", "budget"])
 async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throttle, other_response) -> None:
-    """When one node's eviction meets an overload, it should name that node's pods only in that node's message."""
+    """When an eviction on node n1 finds the API server overloaded, `evict_node` should report only "the API server is
+    overloaded" for node n2, without naming any pod of n1.
+    """
     api = FakeApi({"web-0": OVERLOAD, "web-1": other_response})
     pods = [pod("web-0"), pod("web-1")]
     first = await evict_node(api, "n1", pods, throttle=throttle)
@@ -482,19 +510,25 @@ async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throt
 
 @pytest.mark.parametrize(("response", "has_hint"), [(pdb_rejection(), True), (SEVERAL, False), (OVERLOAD, False)])
 async def test_always_allow_is_suggested_only_if_it_would_help(throttle, response, has_hint) -> None:
-    """When an unready pod is rejected, it should suggest AlwaysAllow only if a single PDB is the cause."""
+    """When a PDB blocks an unready pod, the message of `evict_node` should suggest `unhealthyPodEvictionPolicy:
+    AlwaysAllow`. It should not do so if the cause is overlapping PDBs or an overloaded server.
+    """
     result = await evict_node(FakeApi({"web-0": response}), "n1", [pod("web-0", ready=False)], throttle=throttle)
     assert ("AlwaysAllow" in result.message) is has_hint
 
 
 async def test_the_message_omits_an_unknown_pdb_name(throttle) -> None:
-    """When the server does not name the PDB, it should describe the block without a name."""
+    """When a 429 does not say which PDB blocked the eviction, `evict_node` should report "disruption budget allows no
+    disruption", without a name.
+    """
     result = await evict_node(FakeApi({"web-0": status(429, BUDGET_TEXT)}), "n1", [pod("web-0")], throttle=throttle)
     assert result.message == "n1: 1 pod not evicted: default/web-0 (disruption budget allows no disruption)"
 
 
 async def test_terminating_pod_is_not_reported_as_blocked_at_the_deadline(throttle) -> None:
-    """When the deadline expires while slow requests fill every slot, it should report a terminating pod as such."""
+    """When a slow eviction uses up the deadline before `evict_node` reaches an already terminating pod, that pod should
+    still be reported as terminating, and not as a failure.
+    """
     api = FakeApi({"a": lambda: asyncio.sleep(25)})
     deadline = Deadline.since(START, 10, now=START, clock=asyncio.get_running_loop().time)
     pods = [pod("a"), pod("b", terminating=True)]

@@ -28,7 +28,9 @@ def posts(server: FakeApiServer) -> int:
 async def test_eviction_deletes_only_the_pod_with_that_uid(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When an eviction is allowed, it should delete the pod, unless it is a dry run or has an earlier pod's UID."""
+    """When `evict` is called with a pod's current UID, the pod should be deleted. With `dry_run=True`, or with the same
+    name but another UID, the pod should remain.
+    """
     ref = create(server, "web-0")
     assert (await evict(api, ref, dry_run=True)).outcome is Outcome.EVICTED
     assert (await evict(api, PodRef(name="web-0", namespace="default", uid="other"))).outcome is Outcome.GONE
@@ -75,8 +77,8 @@ async def test_each_rejection_is_classified_over_http(
 
 
 async def test_old_server_gets_v1beta1_evictions() -> None:
-    """When only policy/v1beta1 is served, it should use that version at once, and recognize an unobserved PDB without
-    Retry-After.
+    """When the server has only policy/v1beta1, `evict` should use that version from the first eviction. It should also
+    recognize that server's 429 for a PDB that is still being processed, which has no Retry-After.
     """
     async with FakeApiServer([PODS, BETA_BUDGETS], bookmark_period=None) as server, server.api_client() as api:
         evictions = FakeEvictions(server, budgets=BETA_BUDGETS)
@@ -114,8 +116,8 @@ async def test_a_broken_connection_is_tried_once(
 async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When an informer tells the index that the PDB allows a disruption again, the blocked node should be woken, and be
-    evicted within two seconds while the throttle would have waited thirty.
+    """When a PDB informer delivers `disruptionsAllowed: 1`, `BudgetIndex` should tell the blocked node to retry. The
+    pod should be evicted within 2 s instead of after the 30 s retry delay.
     """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
@@ -149,8 +151,8 @@ async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
 async def test_ten_nodes_share_one_budget_without_a_storm(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When ten nodes share a PDB that allows a disruption every five seconds, it should finish within a minute and
-    twenty requests.
+    """When ten nodes each have one pod of a PDB that allows a disruption every five seconds, `evict_node` should evict
+    all ten pods within a minute, using at most twenty eviction requests.
     """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))

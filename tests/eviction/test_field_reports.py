@@ -47,8 +47,8 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When PDBs block two nodes, one of which leaves and rejoins the cluster, and a third node is not blocked, the
-    throttle should treat each node separately. Reconciles continue every 2 s, even if the wall clock jumps.
+    """When an operator reconciles three nodes every 2 s and a PDB blocks two of them, each blocked node should be
+    retried on its own 30 s schedule. Evictions on the third node should never be delayed.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -115,8 +115,8 @@ NONE = Requeue.from_result(requeue_after=0)
     ids=["a", "b", "c", "e empty", "e none"],
 )
 def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expected: Requeue) -> None:
-    """When requeues are reported in any order, it should return the earliest, ignoring DONE and treating a past time as
-    NOW.
+    """When `soonest` or `PassResults` combines several requeues, it should return the earliest, whatever their order.
+    `Requeue.DONE` (no requeue) is ignored, and a negative delay means now.
     """
     for order in itertools.permutations(requeues):
         assert soonest(*order) == expected
@@ -128,8 +128,8 @@ def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expe
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["30", "2", "raise"])), ids="-".join)
 def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> None:
-    """When one of three `PassResults.collect` blocks raises, `requeue` should be the earliest delay of the other two,
-    and `errors` should contain the exception.
+    """When a reconcile has three `with results.collect(...)` blocks and one raises, `PassResults` should record the
+    exception in `errors`, and still return the earliest requeue of the other two.
     """
     results = PassResults(clock=Clock())
     for part in order:
@@ -141,7 +141,9 @@ def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> N
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, "5", True])
 def test_invalid_delay_is_rejected(value: Any) -> None:
-    """When a delay is NaN, infinite, a string or a bool, it should raise, but accept very small and very large delays."""
+    """When `Requeue.after` is given NaN, infinity, a string or a bool, it should raise a ValueError. It should accept
+    extreme but valid delays, such as a microsecond or 10,000 hours.
+    """
     with pytest.raises(ValueError, match="delay"):
         Requeue.after(value)
     assert Requeue.after(timedelta(microseconds=1)) not in (Requeue.DONE, Requeue.NOW)
@@ -155,8 +157,8 @@ def test_invalid_delay_is_rejected(value: Any) -> None:
     ("at", "left", "expired"), [(0, 10.0, False), (9.9, 0.1, False), (10, 0.0, True), (15, 0.0, True)]
 )
 def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: bool) -> None:
-    """When the delay is 30 s and the timeout is 10 s, it should requeue at the deadline, and never with a negative
-    delay.
+    """When a 30 s requeue would overshoot a 10 s deadline, `Deadline.clamp` should shorten it to the remaining time, or
+    to zero once the deadline has passed.
     """
     clock = Clock(0.0)
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -180,15 +182,17 @@ def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: boo
 def test_clamp_handles_missing_and_future_times(
     started: float | None, timeout: float | None, wanted: Requeue, expected: float
 ) -> None:
-    """When the timeout, start time or requeue delay is absent, or the start is in the future, `Deadline.clamp` should
-    return the shorter of the delay and the remaining time, ignoring whichever is absent.
+    """When a `Deadline` has no timeout or no start time, `clamp` should leave a requeue delay unchanged. If the start
+    is in the future or no requeue was requested, it should requeue after at most the timeout.
     """
     began = None if started is None else START + timedelta(seconds=started)
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected
 
 
 async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, api: ApiClient) -> None:
-    """When every request takes 100 s to return a 429, it should still notice the deadline within one interval."""
+    """When the server delays every eviction by 100 s, a loop of `evict_node` calls should still end exactly at its
+    two-hour deadline.
+    """
     FakeEvictions(server)
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     server.faults.add(match(subresource="eviction"), faults.Delay(100), times=None)
@@ -205,7 +209,9 @@ async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, a
 
 
 async def test_a_call_in_flight_at_the_limit_is_cancelled(server: FakeApiServer, api: ApiClient) -> None:
-    """When a request is in flight at the deadline, it should end the pass then and close the connection."""
+    """When an eviction is still in flight at the deadline, `evict_node` should return at that moment and close the
+    connection.
+    """
     FakeEvictions(server)
     server.faults.add(match(subresource="eviction"), faults.Delay(25))
     loop = asyncio.get_running_loop()
@@ -265,7 +271,7 @@ async def test_each_response_gets_its_kind_and_delay(
 
 
 async def test_a_retry_after_beyond_the_limit_does_not_outlive_it(server: FakeApiServer, api: ApiClient) -> None:
-    """When Retry-After is 120 s and the drain has 50 s left, it should requeue after 50 s."""
+    """When Retry-After is 120 s and the drain's deadline is 50 s away, `evict_node` should requeue after 50 s."""
     server.faults.add(match(subresource="eviction"), ANSWERS["e"][0])
     clock = asyncio.get_running_loop().time
     deadline = Deadline.since(START, 50, now=START, clock=clock)
@@ -280,7 +286,9 @@ async def test_a_retry_after_beyond_the_limit_does_not_outlive_it(server: FakeAp
 async def test_replacement_with_the_same_name_is_not_evicted(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When web-0 of n1 was replaced by a web-0 on n2, the drain of n1 should be over, and the new pod left alone."""
+    """When pod web-0 is recreated with a new UID between two eviction attempts, `evict_node` should report the old pod
+    as gone, and not evict the new pod.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     throttle = EvictionThrottle(30, clock=asyncio.get_running_loop().time)
     old = create(server, "web-0", "web")
@@ -302,7 +310,7 @@ async def test_replacement_with_the_same_name_is_not_evicted(
 
 
 async def test_a_terminating_pod_is_waited_for(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
-    """When a pod has a deletion timestamp, it should not be evicted again."""
+    """When a pod has a `deletionTimestamp`, `evict_node` should report it as terminating and send no eviction."""
     server.create(PODS, {"metadata": {"name": "web-0", "finalizers": ["example.test/hold"]}})
     server.delete(PODS, "web-0")
     ref = PodRef.of(server.get(PODS, "web-0"))

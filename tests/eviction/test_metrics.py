@@ -66,8 +66,8 @@ async def test_overload_has_its_own_labels() -> None:
 
 
 def test_releases_without_a_resume_do_not_pile_up() -> None:
-    """When PDBs unblock 10,000 nodes that are never retried, `EvictionMetrics` should keep only the last ten minutes of
-    their timestamps.
+    """When PDBs unblock 10,000 nodes that are never retried, `EvictionMetrics` should not leak memory. It stores the
+    time at which each node was unblocked, and should drop those older than ten minutes.
     """
     clock = Clock()
     metrics = EvictionMetrics(CollectorRegistry(), throttle=EvictionThrottle(30, clock=clock))
@@ -78,7 +78,7 @@ def test_releases_without_a_resume_do_not_pile_up() -> None:
 
 
 def test_duplicate_registration_is_rejected() -> None:
-    """When the metrics are already in the registry, it should raise."""
+    """When a second `EvictionMetrics` is created on the same Prometheus registry, it should raise a ValueError."""
     registry, throttle = CollectorRegistry(), EvictionThrottle()
     EvictionMetrics(registry, throttle=throttle)
     with pytest.raises(ValueError, match="Duplicated"):

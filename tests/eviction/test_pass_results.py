@@ -48,7 +48,9 @@ def test_the_next_pass_comes_at_the_earliest_moment(reports: list[tuple[float, f
 
 
 def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
-    """When a pass takes microseconds on the default clock, it should return the reported delay unchanged."""
+    """When two 30 s requeues are added to `PassResults` and the result is read microseconds later on the real clock,
+    the delay should be exactly 30 s, and not 29.9999 s.
+    """
     results = PassResults()
     results.add("b", Requeue.after(30))
     results.add("a", Requeue.after(30))
@@ -84,8 +86,8 @@ def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> N
 
 
 def test_nested_results_keep_their_deadline() -> None:
-    """When a requeue with a deadline in 3 s is forwarded from one `PassResults` to another whose minimum delay
-    (`floor`) is 5 s, the result should still be 3 s.
+    """When a `PassResults` with a minimum delay of 5 s is given the result of another `PassResults` whose deadline is 3
+    s away, it should requeue after 3 s, so that the deadline is not missed.
     """
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
@@ -95,8 +97,8 @@ def test_nested_results_keep_their_deadline() -> None:
 
 
 def test_failed_part_is_requeued() -> None:
-    """When a `PassResults.collect` block raises before it reports a requeue, the result should be a requeue after 30 s,
-    or at the block's deadline if that is sooner.
+    """When the code inside `with results.collect(...)` raises before it requests a requeue, `PassResults` should
+    requeue after 30 s. If `collect` was given an earlier `deadline`, it should requeue then.
     """
     clock = Clock()
     results = PassResults(clock=clock)
@@ -109,8 +111,8 @@ def test_failed_part_is_requeued() -> None:
 
 
 def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
-    """When a `PassResults.collect` block raises in every reconcile after its deadline, only the first reconcile should
-    be requeued immediately.
+    """When the code inside `with results.collect(deadline=...)` raises in every reconcile, `PassResults` should requeue
+    immediately once, as the deadline expires. The next reconcile should get the normal 30 s delay.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -234,15 +236,17 @@ def test_floor_and_ceiling_never_delay_a_deadline(
 
 @pytest.mark.parametrize("bounds", [{"floor": -1}, {"floor": math.nan}, {"ceiling": True}, {"floor": 5, "ceiling": 2}])
 def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
-    """When a bound is invalid, it should be rejected with an error that names it."""
+    """When `PassResults` is given an invalid minimum or maximum delay, such as `floor=-1` or a `floor` above the
+    `ceiling`, it should raise a ValueError that names the argument.
+    """
     with pytest.raises(ValueError, match=r"floor|ceiling"):
         PassResults(**bounds)
 
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
 def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_seconds, expected) -> None:
-    """When a `PassResults.collect` block with a deadline reports nothing and another part asks for a later requeue,
-    the result should be a requeue at that deadline, or immediately if the deadline expired inside the block.
+    """When a reconcile requests a requeue after 60 s and also has a `PassResults.collect` block with a 10 s deadline,
+    it should be requeued at that deadline, even though the block itself requests nothing.
     """
     results = PassResults(floor=5, clock=clock)
     results.add("b", Requeue.after(60))
@@ -252,8 +256,8 @@ def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_second
 
 
 def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> None:
-    """When a `PassResults.collect` block reports no requeue and its deadline is absent, unlimited or already expired,
-    it should not shorten the requeue of another part.
+    """When a reconcile requests a requeue after 60 s, a `PassResults.collect` block that requests nothing and has no
+    upcoming deadline should not shorten that delay.
     """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
@@ -266,7 +270,9 @@ def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> N
 
 
 def test_a_pass_that_skips_every_part_is_done(clock) -> None:
-    """When no part asks for a requeue, it should return `Requeue.DONE` despite the deadline of a skipped part."""
+    """When nothing in a reconcile requests a requeue, `PassResults` should return `Requeue.DONE` (no requeue), even if
+    one of its `collect` blocks was given a deadline.
+    """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
     with results.collect("b", deadline=Deadline.since(START, 10, now=START, clock=clock)):
@@ -296,8 +302,8 @@ def test_a_finished_part_does_not_hide_later_parts(clock) -> None:
 
 
 def test_a_custom_clock_has_no_tolerance(clock) -> None:
-    """When `PassResults` has a custom clock, it should subtract the elapsed time from a requeue delay even if less than
-    0.1 s has elapsed.
+    """When `PassResults` has an injected clock, it should subtract even a very short elapsed time from a requeue delay.
+    For example, 1 s becomes 0.9375 s after 0.0625 s.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(1))

@@ -61,8 +61,8 @@ PODS: dict[str, tuple[dict[str, Any], dict[str, bool], bool | str]] = {
 def test_pods_are_selected_as_in_kubectl(
     body: dict[str, Any], options: dict[str, bool], expected: bool | str, form: str
 ) -> None:
-    """When an eviction would lose a pod or its data, it should raise unless allowed, and skip DaemonSet and static
-    pods.
+    """When `pods_to_evict` filters a node's pods, it should skip DaemonSet and static pods. As in `kubectl drain`, an
+    unmanaged pod or an `emptyDir` volume should be an error unless the matching option allows it.
     """
     given = body if form == "dict" else KubeObject.parse(json.dumps(body).encode())
     if isinstance(expected, str):
@@ -84,18 +84,20 @@ def test_client_models_are_selected_like_dicts() -> None:
 
 
 def test_pod_refs_are_rejected() -> None:
-    """When a PodRef is passed, it should raise, because a PodRef has no owner references."""
+    """When `pods_to_evict` is given a `PodRef` instead of a full pod, it should raise a TypeError, because it needs the
+    pod's `ownerReferences`.
+    """
     with pytest.raises(TypeError, match="shop/a, which does not record the pod's controller"):
         pods_to_evict([PodRef(name="a", namespace="shop", uid="u")])
 
 
 def test_a_skipped_pod_does_not_hide_later_pods() -> None:
-    """When a DaemonSet pod comes first, it should still select the pods after it."""
+    """When a DaemonSet pod comes first in the list, `pods_to_evict` should skip it and still return the next pod."""
     assert [ref.name for ref in pods_to_evict([pod("agent", "DaemonSet"), pod("web")])] == ["web"]
 
 
 def test_a_pod_without_a_status_has_an_unknown_state() -> None:
-    """When a pod has no status, it should have an empty phase, and be neither ready nor unready."""
+    """When a pod has no status, `PodRef.of` should set `phase` to an empty string and `ready` to None (unknown)."""
     ref = PodRef.of({"metadata": pod("a")["metadata"]})
     assert (ref.phase, ref.ready) == ("", None)
 

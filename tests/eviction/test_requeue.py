@@ -34,7 +34,9 @@ REQUEUES = st.one_of(st.none(), st.just(Requeue.DONE), st.just(Requeue.NOW), st.
     ],
 )
 def test_non_positive_delay_means_now(delay: Any, expected: float) -> None:
-    """When a delay is positive, it should be kept, and otherwise become `Requeue.NOW`."""
+    """When `Requeue.after` is given a zero or negative delay, it should return `Requeue.NOW`. A positive delay should
+    be kept, however small.
+    """
     assert Requeue.after(delay).delay == expected
     assert (Requeue.after(delay) == Requeue.NOW) is (expected == 0)
     assert Requeue.after(delay) != Requeue.DONE
@@ -63,7 +65,9 @@ def test_invalid_delay_is_rejected(value: Any) -> None:
     ],
 )
 def test_from_result_follows_controller_runtime(requeue_after: float, requeue: bool, expected: Requeue) -> None:
-    """When a controller-runtime Result is converted, it should treat zero as unset and a negative delay as now."""
+    """When `Requeue.from_result` converts the fields of a controller-runtime `Result`, `requeue_after=0` should mean no
+    requeue unless `requeue=True`. A negative `requeue_after` should mean now.
+    """
     assert Requeue.from_result(requeue_after=requeue_after, requeue=requeue) == expected
 
 
@@ -89,8 +93,8 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
 
 
 def test_requeue_and_source_do_not_depend_on_order() -> None:
-    """When six named requeues are added to `PassResults` in any order, it should always return the same earliest
-    requeue, and the same name as its `source`.
+    """When six tasks of a reconcile add their requeues to `PassResults` in any order, it should always return the
+    earliest. `source`, the name of the task that asked for it, should not vary either, even in a tie.
     """
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
@@ -114,7 +118,9 @@ def test_nothing_wanted_is_done(items: tuple[Requeue | None, ...]) -> None:
 
 @pytest.mark.parametrize("value", [30, "x", 0])
 def test_numbers_are_not_taken_for_requeues(value: Any) -> None:
-    """When a bare number is passed, it should be rejected: whether 0 means now or never cannot be guessed."""
+    """When `soonest` or `PassResults.add` is given a number instead of a `Requeue`, it should raise a TypeError,
+    because 0 could mean either now or never.
+    """
     with pytest.raises(TypeError, match=r"Requeue\.after"):
         soonest(Requeue.NOW, value)
     with pytest.raises(TypeError, match=r"Requeue\.after"):
@@ -122,7 +128,7 @@ def test_numbers_are_not_taken_for_requeues(value: Any) -> None:
 
 
 def test_soonest_is_linear() -> None:
-    """When ten thousand results come, it should look at each delay a fixed number of times."""
+    """When `soonest` picks the earliest of 10,000 requeues, it should do exactly ten times the work needed for 1,000."""
     looks = 0
 
     class Looked(Requeue):
@@ -159,7 +165,9 @@ print(NodeResult("n1", Requeue.DONE, blocked, None).message)
 
 @pytest.mark.long
 def test_nothing_depends_on_the_hash_seed() -> None:
-    """When the hash seed changes, it should produce the same results, source, snapshot and message."""
+    """When a script prints the results of `PassResults` and other eviction helpers under different values of
+    `PYTHONHASHSEED`, its output should be identical.
+    """
     seen = {
         subprocess.run(
             [sys.executable, "-c", SCRIPT],

@@ -44,8 +44,8 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 
 
 def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `release` is called just after a node's retry delay has ended and the next eviction is rejected too,
-    `blocked_for` should still count from the first rejection.
+    """When `release`, which ends a retry delay early, is called after a node's delay has already ended, it should not
+    reset how long the node has been blocked (`blocked_for`).
     """
     block(throttle, "n1")
     clock.advance(30.001)
@@ -77,7 +77,9 @@ def test_elapsed_equal_to_the_interval_is_allowed(throttle: EvictionThrottle, cl
 
 @pytest.mark.parametrize("start", [0.1, 1000.3, 86399.7])
 def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> None:
-    """When the clock got there in steps of 0.1 s, it should not be denied over the last bit of a float."""
+    """When the clock advances 300 times by 0.1 s, the throttle should treat a 30 s retry delay as over, despite
+    floating-point rounding.
+    """
     clock = Clock(start)
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "n1")
@@ -108,8 +110,8 @@ def test_other_keys_are_not_slowed(throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("first", ["refused", "succeeded"])
 def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle, first: str) -> None:
-    """When one attempt calls both `Permit.refused` and `Permit.succeeded`, in either order, the throttle should treat
-    the attempt as rejected.
+    """When one eviction attempt for a node reports both a rejection (`refused`) and a success (`succeeded`), in either
+    order, the throttle should delay the node as rejected.
     """
     with take(throttle, "n1") as permit:
         answers: list[Callable[[], None]] = [lambda: permit.refused(BLOCKED), permit.succeeded]
@@ -184,7 +186,9 @@ def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
 
 
 def test_denied_is_false_and_not_none(throttle: EvictionThrottle) -> None:
-    """When a node is throttled, `peek` should return a falsy `Denied` and not None."""
+    """When a node must wait before its next eviction, `EvictionThrottle.peek` should return a `Denied` object, which is
+    falsy but not None.
+    """
     block(throttle, "n1")
     found = throttle.peek("n1")
     assert found is not None
@@ -193,14 +197,18 @@ def test_denied_is_false_and_not_none(throttle: EvictionThrottle) -> None:
 
 
 def test_a_recreated_node_is_tried_at_once(throttle: EvictionThrottle) -> None:
-    """When a node comes back under its name with another uid, it should not inherit the block of its predecessor."""
+    """When nodes are identified by `(name, uid)` and a blocked node is recreated with a new uid, the throttle should
+    not apply the old node's retry delay to the new one.
+    """
     block(throttle, ("n1", "uid-a"))
     assert throttle.acquire(("n1", "uid-b"))
     assert not throttle.acquire(("n1", "uid-a"))
 
 
 def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the state is lost in a restart, it should cost exactly one immediate attempt."""
+    """When a restart replaces the `EvictionThrottle`, the new one should allow an immediate attempt for a blocked node,
+    and delay the node again once that attempt is rejected.
+    """
     block(throttle, "n1")
     restarted = EvictionThrottle(30, clock=clock)
     block(restarted, "n1")
@@ -209,8 +217,8 @@ def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -
 
 @pytest.mark.parametrize("interval", [30, 0])
 def test_a_permit_says_when_to_come_back(clock: Clock, interval: float) -> None:
-    """When an eviction attempt ends, `Permit.requeue` should be DONE after a success, and otherwise the time until the
-    node may be retried.
+    """When a `with throttle.acquire(node) as permit` block ends, `permit.requeue` should be DONE (no requeue) if the
+    eviction succeeded. Otherwise it should be the time until the node may be retried.
     """
     throttle = EvictionThrottle(interval, clock=clock)
     expected = Requeue.after(30 if interval else 1)
@@ -239,7 +247,9 @@ LOSSES = {
 
 @pytest.mark.parametrize("lose_entry", LOSSES.values(), ids=LOSSES)
 def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
-    """When the throttle forgets a node after a successful attempt, that attempt's `Permit.requeue` should stay DONE."""
+    """When an eviction succeeds under `with throttle.acquire(node) as permit`, `permit.requeue` should stay DONE (no
+    requeue) even after the throttle has dropped its entry for the node.
+    """
     with take(throttle, "n1") as permit:
         permit.succeeded()
     lose_entry(throttle, clock)
@@ -248,8 +258,8 @@ def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
 
 @pytest.mark.parametrize("fails_by", ["a rejection", "an exception"])
 def test_a_failure_outlives_the_key(throttle, fails_by) -> None:
-    """When an attempt reports success, the throttle forgets the node, and the same attempt then fails, `Permit.requeue`
-    should request an immediate requeue.
+    """When a `with throttle.acquire(node) as permit` block fails after calling `permit.succeeded()` and
+    `throttle.forget(node)`, the failure should not be lost: `permit.requeue` should be `Requeue.NOW`.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.succeeded()
@@ -264,7 +274,7 @@ def test_a_failure_outlives_the_key(throttle, fails_by) -> None:
 
 
 async def test_fifty_tasks_get_one_permit(throttle: EvictionThrottle) -> None:
-    """When fifty tasks ask for one node in the same instant, it should let exactly one through."""
+    """When fifty tasks call `EvictionThrottle.acquire` for the same node at once, only one should be allowed to evict."""
 
     async def one() -> bool:
         await asyncio.sleep(0)
@@ -358,7 +368,9 @@ def test_late_rejection_counts_only_for_the_newest_permit(throttle: EvictionThro
 
 
 def test_prune_drops_unlisted_keys(throttle: EvictionThrottle) -> None:
-    """When a node left the cluster, it should be forgotten, and tried at once when it is back."""
+    """When a blocked node is missing from the live nodes passed to `EvictionThrottle.prune`, its retry delay should be
+    dropped, so that it can be tried at once if it rejoins.
+    """
     block(throttle, "n1")
     block(throttle, "n2")
     throttle.prune({"n1"}, mark=throttle.mark())
@@ -372,8 +384,8 @@ PRUNE_STEPS = ("mark", "list", "acquire", "refuse", "prune")
 @pytest.mark.parametrize("order", [o for o in itertools.permutations(PRUNE_STEPS) if o.index("mark") < o.index("list") < o.index("prune") and o.index("acquire") < o.index("refuse")], ids="-".join)  # fmt: skip
 @pytest.mark.parametrize("known", [True, False], ids=["known before", "new"])
 def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[str, ...], known: bool) -> None:
-    """When a node's eviction is rejected while the caller is listing nodes for `prune`, the throttle should keep that
-    node's delay in every interleaving, and still drop a node that left the cluster.
+    """When a new node's eviction is rejected while the caller lists the live nodes for `EvictionThrottle.prune`, that
+    node should keep its retry delay even if the list misses it. A node that really left should be dropped.
     """
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "left")
@@ -418,7 +430,9 @@ def test_prune_and_forget_spare_what_is_in_flight(throttle: EvictionThrottle) ->
 
 @pytest.mark.parametrize("live", [None, "n1", 5, iter(["n1"])])
 def test_prune_rejects_a_non_collection(throttle: EvictionThrottle, live: Any) -> None:
-    """When `prune` is not given a collection, it should raise instead of forgetting every key."""
+    """When `EvictionThrottle.prune` is given None, a string or an iterator instead of a collection of live nodes, it
+    should raise a TypeError instead of dropping every node's retry delay.
+    """
     block(throttle, "n1")
     with pytest.raises(TypeError, match="collection of keys"):
         throttle.prune(live, mark=throttle.mark())
@@ -430,7 +444,9 @@ def test_prune_rejects_a_non_collection(throttle: EvictionThrottle, live: Any) -
 
 @pytest.mark.long
 def test_a_million_keys_without_prune_stay_bounded(clock: Clock) -> None:
-    """When a million different nodes pass by without a prune, it should only hold those of the last minutes."""
+    """When `acquire` is called for a million different nodes and the caller never cleans up with `prune`, the throttle
+    should keep only the entries of the last few minutes.
+    """
     throttle = EvictionThrottle(30, clock=clock)
     for number in range(1_000_000):
         throttle.acquire(number)
@@ -454,7 +470,7 @@ def test_cleared_keys_drop_out_too(clock: Clock) -> None:
 
 
 def test_one_key_asked_for_ever_does_not_grow(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When one node is tried again and again, it should stay one entry."""
+    """When the same node's eviction is rejected 5,000 times, the throttle should still store only one entry for it."""
     for _ in range(5_000):
         block(throttle, "n1")
         clock.advance(30)
@@ -465,7 +481,7 @@ def test_one_key_asked_for_ever_does_not_grow(throttle: EvictionThrottle, clock:
 @pytest.mark.long
 @pytest.mark.parametrize("number", [10_000, 45_000], ids=["ordinary", "right after the dict grew"])
 def test_a_key_takes_at_most_250_bytes(number: int) -> None:
-    """When many nodes are blocked, it should use at most 250 bytes per key, even just after the dict has grown."""
+    """When 10,000 or 45,000 nodes are blocked, the throttle should use at most 250 bytes of memory per node."""
     throttle = EvictionThrottle(30)
     keys = [f"node-{index}" for index in range(number)]
     gc.collect()
@@ -538,7 +554,7 @@ def test_rejected_keys_are_dropped_once_they_are_abandoned(throttle, clock) -> N
 
 @pytest.mark.parametrize("jump", [-86400.0, 86400.0, -3600.0, 3600.0])
 def test_wall_clock_jumps_change_nothing(monkeypatch: pytest.MonkeyPatch, clock: Clock, jump: float) -> None:
-    """When the wall clock is set by a day, it should deny exactly as long as before."""
+    """When the wall clock jumps forward or back by an hour or a day, a node's retry delay should still last 30 s."""
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "n1")
     real = time.time
@@ -553,7 +569,7 @@ def test_wall_clock_jumps_change_nothing(monkeypatch: pytest.MonkeyPatch, clock:
 def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
     throttle: EvictionThrottle, clock: Clock, back: float
 ) -> None:
-    """When a bad monotonic clock steps back, it should wait at most one interval from there."""
+    """When the throttle's clock jumps backwards, a blocked node should wait at most the normal 30 s after the jump."""
     block(throttle, "n1")
     clock.advance(-back)
     assert denied(throttle, "n1").retry_in <= 30
@@ -638,8 +654,8 @@ def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
 
 
 def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
-    """When an attempt reports only already deleted pods, the throttle should count it as a success at the end of its
-    `with` block, or immediately if `with` is not used.
+    """When an eviction attempt finds only pods that are already deleted, the throttle should count it as a success and
+    not delay the node. This holds whether or not the result of `acquire` is used in a `with` block.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -661,7 +677,9 @@ def test_exception_after_a_deleted_pod_delays_the_key(throttle) -> None:
 
 
 def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the server keeps failing, it should double the wait, and stop at the interval."""
+    """When a node's evictions keep failing with transient errors, the throttle should double the retry delay from 1 s
+    up to its 30 s interval.
+    """
     waits = []
     for _ in range(7):
         block(throttle, "n1", refusal(RefusalKind.TRANSIENT))
@@ -672,7 +690,9 @@ def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThrottle, order: int) -> None:
-    """When one pod is misconfigured and a PDB blocks another, it should use the shorter delay of the blocked pod."""
+    """When one pod of a node matches two PDBs (retried after 300 s) and another is blocked by a single PDB (retried
+    after 30 s), the throttle should delay the node for only 30 s.
+    """
     with take(throttle, "n1") as permit:
         for kind in [RefusalKind.SEVERAL_BUDGETS, RefusalKind.BUDGET][::order]:
             permit.refused(refusal(kind))
@@ -683,7 +703,9 @@ def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThr
 
 
 def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
-    """When the rejections of one attempt require different delays, it should use the longest."""
+    """When two evictions on a node are rejected with a Retry-After of 120 s and 4 s, the throttle should delay the node
+    for 120 s.
+    """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.BUDGET, 120))
         permit.refused(refusal(RefusalKind.BUDGET_NOT_OBSERVED, 4))
@@ -691,8 +713,8 @@ def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
 
 
 def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
-    """When exponential backoff is enabled, it should multiply the delay per rejection up to the maximum, and then add
-    jitter.
+    """When a throttle has `factor=3` and `max_interval=50`, repeated rejections should give delays of 10, 30, 50 and 50
+    s. Jitter should be added on top, even above the maximum.
     """
     throttle = EvictionThrottle(10, factor=3, max_interval=50, jitter=0.5, clock=clock, rng=lambda: 1.0)
     waits = []
@@ -704,14 +726,16 @@ def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
 
 
 def test_jitter_scales_with_the_random_number(clock) -> None:
-    """When the random number is a half, it should add half of the largest jitter."""
+    """When a 40 s throttle has `jitter=0.5` (up to 20 s extra) and its random generator returns 0.5, the retry delay
+    should be 50 s.
+    """
     throttle = EvictionThrottle(40, jitter=0.5, clock=clock, rng=lambda: 0.5)
     block(throttle, "n1")
     assert denied(throttle, "n1").retry_in == 50
 
 
 def test_the_largest_factor_is_accepted(clock) -> None:
-    """When the factor is exactly 100, it should multiply the second delay by 100."""
+    """When the backoff `factor` is 100, the largest allowed value, the throttle's delay should grow from 1 s to 100 s."""
     throttle = EvictionThrottle(1, factor=100, clock=clock)
     block(throttle, "n1")
     clock.advance(1)
@@ -723,7 +747,9 @@ def test_the_largest_factor_is_accepted(clock) -> None:
 
 
 def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the server is overloaded, it should pause every key until Retry-After has passed."""
+    """When one node's eviction finds the API server overloaded, the throttle should pause evictions on all nodes until
+    Retry-After has passed.
+    """
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED, 5))
     answer = denied(throttle, "n2")
     assert (answer.reason, answer.retry_in) == ("overload", 5)
@@ -735,7 +761,9 @@ def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> 
 def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
     throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When an overload has no Retry-After, it should back off from 1 s to 30 s, and reset after a normal response."""
+    """When an overloaded API server keeps rejecting evictions without Retry-After, the throttle should pause all nodes
+    for 1 s, doubling up to 30 s. A successful eviction should reset that backoff.
+    """
     waits = []
     for number in range(7):
         block(throttle, f"n{number}", refusal(RefusalKind.OVERLOADED))
@@ -751,7 +779,9 @@ def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
 
 
 def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When concurrent requests hit the same overload, it should advance the backoff only once."""
+    """When an overloaded API server rejects twenty concurrent evictions, the throttle should pause for the initial 1 s
+    instead of doubling its backoff for each of them.
+    """
     permits = [take(throttle, number) for number in range(20)]
     for permit in permits:
         permit.refused(refusal(RefusalKind.OVERLOADED))
@@ -780,7 +810,9 @@ def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle
 
 
 def test_a_success_from_before_an_overload_keeps_its_backoff(throttle, clock) -> None:
-    """When an attempt that was already in flight succeeds during an overload, it should still double the next pause."""
+    """When an eviction that was sent before the API server became overloaded succeeds, the throttle should not take
+    that as a recovery. The next overload response should still double the pause to 2 s.
+    """
     earlier = take(throttle, "n1")
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED))
     earlier.succeeded()
@@ -791,7 +823,9 @@ def test_a_success_from_before_an_overload_keeps_its_backoff(throttle, clock) ->
 
 @pytest.mark.parametrize(("kind", "pause"), [(RefusalKind.BUDGET, 1), (RefusalKind.TRANSIENT, 2)])
 def test_only_a_normal_response_resets_the_overload_backoff(throttle, clock, kind, pause) -> None:
-    """When an eviction fails between two overloads, it should reset the backoff only if the server responded normally."""
+    """When a PDB rejects an eviction after an API server overload, the throttle should reset its overload backoff,
+    because the server is working again. A transient error should not reset it.
+    """
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED))
     clock.advance(1)
     block(throttle, "n2", refusal(kind))
@@ -801,7 +835,9 @@ def test_only_a_normal_response_resets_the_overload_backoff(throttle, clock, kin
 
 @pytest.mark.parametrize("kind", [RefusalKind.BUDGET, RefusalKind.OVERLOADED])
 def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
-    """When two rejections in one attempt require the same delay, `Denied.reason` should come from the first."""
+    """When two evictions on a node are rejected for different reasons that both require a 30 s delay, the throttle
+    should report the first reason in `Denied.reason`.
+    """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.TRANSIENT, 30))
         permit.refused(refusal(kind, 30))
@@ -812,8 +848,8 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 
 
 def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `release` is called for a throttled node, the next attempt should be allowed `min_gap` (by default 1 s)
-    after the rejection.
+    """When `EvictionThrottle.release` ends a node's retry delay early, the next attempt should still wait until 1 s
+    (the default `min_gap`) after the rejection.
     """
     block(throttle, "n1")
     throttle.release("n1")
@@ -823,8 +859,8 @@ def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottl
 
 
 def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `release` is called with a `min_gap` that would end after the node's retry delay, it should leave that delay
-    unchanged.
+    """When `release(node, min_gap=60)` asks for a retry 60 s after the rejection but the node's delay is only 30 s, the
+    throttle should keep the shorter delay.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -834,7 +870,9 @@ def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> No
 
 @pytest.mark.parametrize("refused", [refusal(RefusalKind.BUDGET, 60), refusal(RefusalKind.OVERLOADED, 60)])
 def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock: Clock, refused: Refusal) -> None:
-    """When the delay comes from Retry-After, `release` should not shorten it."""
+    """When a node's retry delay comes from the server's Retry-After, `EvictionThrottle.release`, which normally ends a
+    delay early, should not shorten it.
+    """
     block(throttle, "n1", refused)
     clock.advance(10)
     throttle.release("n1")
@@ -842,7 +880,9 @@ def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock:
 
 
 def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle: EvictionThrottle) -> None:
-    """When a node has an attempt in flight or is unknown to the throttle, `release` should be a no-op."""
+    """When `release`, which ends a retry delay early, is called for an unknown node or for one with an eviction in
+    flight, it should be a no-op.
+    """
     throttle.release("unknown")
     take(throttle, "n1")
     throttle.release("n1", min_gap=0)
@@ -861,8 +901,8 @@ def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle
     ],
 )
 def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, expected) -> None:
-    """When an attempt got several rejections, in any order, `release` should not shorten the node's delay below their
-    longest Retry-After.
+    """When a node's evictions were rejected with a Retry-After of, for example, 20 s and 5 s, `release` (which ends a
+    retry delay early) should still make the node wait 20 s.
     """
     for key, ordered in enumerate(itertools.permutations(rejections)):
         with take(throttle, key) as permit:
@@ -888,7 +928,9 @@ def test_interval_zero_is_off(clock: Clock) -> None:
 @pytest.mark.parametrize("value", [-1, -0.001, math.nan, math.inf, -math.inf, True, False, "30", None, 10**400])
 @pytest.mark.parametrize("name", ["interval", "factor", "max_interval", "jitter"])
 def test_invalid_numbers_are_rejected_by_name(name: str, value: Any) -> None:
-    """When a parameter is invalid, it should be rejected at construction, by name."""
+    """When `EvictionThrottle` is created with an invalid number, such as `interval=-1`, it should raise a ValueError
+    that names the argument.
+    """
     with pytest.raises(ValueError, match=name):
         EvictionThrottle(**{name: value})
 
@@ -901,7 +943,9 @@ def test_default_interval_is_30_seconds() -> None:
 
 
 def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
-    """When an argument is invalid, it should raise an error that explains it, and keep working."""
+    """When a throttle method is given an invalid argument, as in `acquire(["n1"])`, it should raise an error that
+    explains the mistake. The throttle should remain usable.
+    """
     with pytest.raises(TypeError, match="classify_refusal"):
         take(throttle, "n1").refused(ValueError("429"))  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(TypeError, match="key must be hashable"):
@@ -923,7 +967,9 @@ def test_the_snapshot_is_sorted(throttle: EvictionThrottle) -> None:
 
 
 def test_with_on_a_denied_explains_the_missing_check(throttle) -> None:
-    """When a `Denied` is used in a `with` statement, it should raise a TypeError that shows the missing check."""
+    """When `with throttle.acquire(node):` is used for a node that must still wait, it should raise a TypeError that
+    tells the caller to check the result with `if` first.
+    """
     block(throttle, "n1")
     with pytest.raises(TypeError, match=r"'n1' has to wait.*`if permit:`"), throttle.acquire("n1"):
         pytest.fail("the block must not run")

@@ -223,7 +223,7 @@ def test_eight_threads_keep_every_invariant() -> None:
 
 
 def test_stress_test_detects_a_broken_throttle() -> None:
-    """When a throttle ignores its interval, it should be detected by the stress test."""
+    """When a deliberately broken throttle allows retries too early, this module's stress test should report it."""
 
     class Leaky(EvictionThrottle):
         def acquire(self, key: object, /) -> Permit | Denied:
@@ -240,7 +240,9 @@ def test_stress_test_detects_a_broken_throttle() -> None:
 
 @pytest.mark.parametrize("kind", list(RefusalKind))
 def test_every_blocking_kind_delays_the_key(kind: RefusalKind) -> None:
-    """When an attempt reports any `RefusalKind` except GONE or REPLACED, the throttle should delay the node."""
+    """When an eviction fails for any reason except that the pod was already deleted or replaced, the throttle should
+    delay the node's next attempt.
+    """
     clock = Clock()
     throttle = EvictionThrottle(30, clock=clock)
     with throttle.acquire("n1") as permit:  # type: ignore[union-attr]  # a fresh throttle allows

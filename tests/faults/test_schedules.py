@@ -261,8 +261,8 @@ SCHEDULE = [
 
 @pytest.mark.long
 async def test_printed_script_replays_the_same_schedule() -> None:
-    """When `script` prints a sequence of injected faults as a Python test, running that test should send requests at
-    the same times as the original sequence.
+    """When the `script` helper turns a sequence of injected faults into the source of a Python test, that test should
+    reproduce the original run: the informer sends its requests at the same times.
     """
     times: list[list[float]] = []
 
@@ -284,8 +284,8 @@ async def test_printed_script_replays_the_same_schedule() -> None:
 
 
 def test_schedules_can_draw_every_step() -> None:
-    """When the fault test driver `Play` defines an action, such as `put` or `wait`, one of the Hypothesis strategies
-    should generate that action.
+    """When `Play`, the driver of the randomized fault tests, has an action method such as `put` or `wait`, a Hypothesis
+    strategy should generate it, so that no action goes untested.
     """
     methods = {name for name in vars(Play) if callable(getattr(Play, name)) and not name.startswith("_")} - {
         "settle",

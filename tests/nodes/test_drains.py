@@ -177,8 +177,9 @@ async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene)
 
 @pytest.mark.parametrize(("flag", "condition"), [("--pod-selector", "Complete"), ("--last", "Failed")])
 async def test_a_job_drains_its_own_node(scene: Scene, flag: str, condition: str) -> None:
-    """When the Job of docs/howto/deploy.md runs, it should drain its node and complete. With `--last` in
-    place of its pod selector, it should fail, as the page warns.
+    """When the example Job in docs/howto/deploy.md drains the node that it runs on, it should complete, because
+    `--pod-selector` excludes its own pod. If it uses `--last` to evict its own pod last, the Job should fail, as the
+    page warns.
     """
     await replica_set(scene, "web", container(scene, STOPS))
     await scene.ready_pods("web")

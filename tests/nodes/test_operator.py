@@ -83,8 +83,9 @@ async def reconciles(scene: Scene, website: str) -> None:
 
 
 async def test_rollout_releases_the_lease_and_exits_cleanly(scene: Scene, manifest: list[Object]) -> None:
-    """When two unprivileged replicas are deployed and then replaced, it should reconcile with the generated role, and
-    each old replica should exit cleanly after the leader has released the Lease.
+    """When an operator's two-replica Deployment gets a `kubectl rollout restart`, the leader should release its Lease
+    and both old pods should exit with code 0. Reconciles should work before and after, as non-root and with only the
+    generated RBAC role.
     """
 
     async def reported() -> bool:

@@ -104,7 +104,9 @@ def test_log_fields_do_not_collide_with_log_record_attributes() -> None:
 
 @pytest.mark.parametrize("word", ["first", "reminder", "recovered"])
 async def test_quarantine_event_has_the_documented_values(word: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object is invalid for a while and then fixed, it should log the documented `quarantine_event` values."""
+    """When an object fails validation for several minutes and is then fixed, the informer should log records whose
+    `quarantine_event` field is `first`, `reminder` and `recovered`. The logging guide should list each value.
+    """
     source = FakeListerWatcher(Resource("example.test", "v1", "widgets", kind="Widget"))
     source.create("a", {"timeout": "1"})
     import asyncio

@@ -78,7 +78,7 @@ def rows(text: str) -> dict[str, tuple[str, frozenset[str], str]]:
 
 
 def test_page_lists_every_metric_with_its_type_and_labels() -> None:
-    """When the page of metrics is read, it should have each metric, with its type, its labels and a description."""
+    """When the library exports a metric, docs/metrics.md should list it with its type, labels and a description."""
     expected = {name: (kind, labels - COMMON - CONTROLLERS) for name, (kind, _, labels) in FAMILIES.items()}
     described = {name: row[:2] for name, row in rows((DOCS / "metrics.md").read_text()).items() if row[2]}
     assert described == expected
@@ -93,8 +93,8 @@ def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
 
 
 def test_metrics_have_the_documented_common_labels() -> None:
-    """When a metric is not about evictions, it should have both the `resource` and `informer` labels, or else a
-    `controller` or `manager` label.
+    """When the library exports a metric, it should have labels that identify its origin: `resource` and `informer`, or
+    `controller`, or `manager`. The `eviction_*` metrics are exempt.
     """
     for name, (_, _, labels) in FAMILIES.items():
         assert labels >= COMMON or labels & CONTROLLERS or name.startswith("eviction"), name
@@ -159,14 +159,14 @@ def test_alert_is_complete_and_uses_existing_metrics(rule: dict[str, Any]) -> No
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_runbook_link_of_an_alert_exists(rule: dict[str, Any]) -> None:
-    """When an alert names its page, the manual should have that page and heading."""
+    """When a Prometheus alert has a `runbook` annotation, the page and heading that it links to should exist."""
     page, heading = rule["annotations"]["runbook"].split("#")
     assert re.search(rf"(?im)^#+ {heading.replace('-', ' ')}$", (DOCS.parent / page).read_text())
 
 
 def test_alerts_cover_every_lasting_failure() -> None:
-    """When a metric shows quarantined objects, a stale or failing informer, a backlog or a blocked eviction, it should
-    have an alert.
+    """When a metric can reveal a lasting failure, such as `informer_synced` or `informer_handler_backlog`, at least one
+    of the shipped Prometheus alerts should use it.
     """
     text = " ".join(in_full(rule["expr"]) for rule in RULES)
     assert names(text) >= {
@@ -182,13 +182,15 @@ def test_alerts_cover_every_lasting_failure() -> None:
 
 @pytest.mark.parametrize("result", re.findall(r"result=~\"([^\"]*)\"", ALERTS.read_text())[0].split("|"))
 def test_alerts_name_only_existing_refusal_kinds(result: str) -> None:
-    """When an alert selects an eviction result, it should be a `RefusalKind`."""
+    """When a Prometheus alert filters evictions with `result=~"a|b"`, each value should be a real rejection cause, that
+    is, a member of `RefusalKind`.
+    """
     assert result in {*RefusalKind}
 
 
 def test_documented_stale_threshold_matches_the_informer() -> None:
-    """When the alert rules, metrics.md and the dashboard say how long an informer may hear nothing from the API server,
-    all should use twice the default `watch_timeout` plus `WATCH_GRACE`.
+    """When the alert rules, metrics.md and the dashboard state after how many seconds without a response an informer is
+    stale, all three should match the code: twice the default `watch_timeout`, plus `WATCH_GRACE`.
     """
     from informer import InformerOptions
     from informer.listerwatcher.timeouts import WATCH_GRACE
@@ -249,8 +251,9 @@ def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
 
 
 def test_gauges_omit_a_node_between_its_interval_and_next_attempt() -> None:
-    """When a blocked node's retry interval has passed, `eviction_blocked_keys` and `eviction_oldest_block_seconds`
-    should omit the node until another eviction is rejected. Its age should then count from the first rejection.
+    """When a blocked node's 30 s retry delay has ended, the gauges `eviction_blocked_keys` and
+    `eviction_oldest_block_seconds` should drop to 0. After another rejection, the block's age should count from the
+    first rejection again.
     """
     time, registry = 0.0, CollectorRegistry()
     throttle = EvictionThrottle(interval=30, clock=lambda: time)
@@ -324,8 +327,8 @@ def fires(directory: Path, input_series: list[dict[str, str]], expected: set[str
 def test_lasting_request_failures_fire_exactly_one_alert(
     latency: float, retry_after: float | None, outcomes: list[str], tmp_path: Path
 ) -> None:
-    """When requests keep failing, it should fire only InformerFailing, or only InformerRequestsRefused if the informer
-    is sometimes live.
+    """When an informer's requests keep failing, only the InformerFailing alert should fire. If its watch still works
+    now and then, only InformerRequestsRefused should fire.
     """
     times = failures(latency, retry_after)
     fires(tmp_path, scraped(times, lambda time: time < BEGIN, outcomes), {"InformerFailing"})
@@ -357,7 +360,9 @@ def test_alerts_resolve_after_an_outage(latency: float, minutes: float, expected
 @pytest.mark.real_time
 @pytest.mark.parametrize("period", [240, 600, 3600])
 def test_occasional_watch_failures_fire_no_alert(period: int, tmp_path: Path) -> None:
-    """When a watch is cut now and then, for ever, no alert should fire."""
+    """When a watch loses its connection once every 4 to 60 minutes and always recovers, no Prometheus alert should
+    fire.
+    """
     times = [float(time) for time in range(BEGIN, END, period)]
     fires(tmp_path, scraped(times, lambda _: True, ["ConnectionError"]), set())
 
@@ -374,7 +379,9 @@ def test_dashboard_is_generated() -> None:
 
 
 def test_dashboard_shows_every_metric_without_overlapping_panels() -> None:
-    """When Grafana reads the dashboard, its panels should not overlap, and ask for metrics and labels that exist."""
+    """When the Grafana dashboard is loaded, every metric should have a panel, and no panels should overlap. Its queries
+    should use only metrics and labels that exist.
+    """
     dashboard = json.loads(DASHBOARD.read_text())
     panels = dashboard["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)

@@ -34,8 +34,8 @@ def unblock(server: Simulation) -> None:
 
 
 async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> None:
-    """When a node whose drain began earlier starts waiting for the same PDB as a later node, the `Drainer` should call
-    `wake` exactly once for the later node, which is no longer first in line.
+    """When node n1 loses first place in the queue for a PDB to a node whose drain began earlier, the `Drainer` should
+    request exactly one reconcile of n1 through `wake`. Node n1 should then report that it waits for its turn.
     """
     server.nodes(2)
     block(server)
@@ -57,8 +57,9 @@ async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> Non
 async def test_reason_behind_an_unreadable_node_follows_the_pdb(
     server: Simulation, api: Any, allowed: int, reason: str
 ) -> None:
-    """When two nodes share a PDB and the GET of the first node fails, the second should report that it waits for its
-    turn if the PDB allows a disruption, and otherwise that it waits for a ready pod.
+    """When two nodes share a PDB and the GET of the first node fails, `Drainer.step` should still explain why the
+    second waits. The reason is "waits for its turn" if the PDB allows a disruption, and otherwise that another pod must
+    become ready.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
@@ -70,8 +71,8 @@ async def test_reason_behind_an_unreadable_node_follows_the_pdb(
 
 
 async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulation, api: Any) -> None:
-    """When a slow read of the first node shows that its pods are already terminating, `drain` should evict the second
-    node's pod as soon as that read ends.
+    """When the first of two nodes is slow to GET and turns out to have only a terminating pod, `drain` should evict the
+    second node's PDB-protected pod as soon as it knows that the first does not need the PDB.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -104,8 +105,8 @@ async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
 
 
 async def test_ignored_wake_does_not_delay_the_next_node(server: Simulation, api: Any) -> None:
-    """When `wake` is called for a node during its `Drainer.step` and the operator never steps that node again, the next
-    node should use their shared PDB's next disruption without delay.
+    """When the `Drainer` requests another reconcile of a node through `wake` and the operator ignores the request, a
+    second node that waits for the same PDB should get its next disruption without delay.
     """
     block(server)
     first, second = map(server.pod, server.nodes(2))
@@ -133,8 +134,9 @@ async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api:
 
 @pytest.mark.parametrize("change", ["is used up", "is edited"])
 async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulation, api: Any, change: str) -> None:
-    """When the server rejects an eviction that the cached PDB allows, `Drainer.step` should report a wait for a ready
-    pod if the disruptions were used up, but not if the PDB's `observedGeneration` is behind.
+    """When the cached PDB is stale and the server rejects an eviction, `Drainer.step` should take the reason from the
+    response. It should say that another pod must become ready if no disruption is left, but not if the PDB is still
+    being processed.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     server.pod(*server.nodes(1))
@@ -148,8 +150,8 @@ async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulat
 
 
 async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, api: Any) -> None:
-    """When an eviction is rejected because another client used the PDB's disruption first, `drain` should not postpone
-    the trial eviction that it sends every 30 s while a PDB blocks.
+    """When a blocking PDB allows a disruption at 10 s but another client uses it first, `drain` should still retry the
+    eviction at 30 s as scheduled, and not at 40 s.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -161,8 +163,8 @@ async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, a
 
 
 async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
-    """When a PDB allows one eviction and then blocks again, `drain` should wait a full 30 s from then before it sends a
-    trial eviction.
+    """When a PDB allows one eviction at 10 s and then blocks again, `drain` should restart its 30 s retry timer, and
+    try the next pod at 40 s.
     """
     block(server)
     for node in server.nodes(1) * 2:
@@ -198,7 +200,9 @@ async def test_missing_ready_condition_is_not_reported_as_unready(server: Simula
 
 
 async def test_report_keeps_the_first_error_message(server: Simulation, api: Any) -> None:
-    """When each 500 has another message, the report should keep the first, so that it does not change on each retry."""
+    """When a pod's evictions keep getting 500s with different messages, `drain` should keep reporting the first
+    message, so that its status does not change on each retry.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, INTERNAL_ERROR)
     server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "port 4711"), times=None)
@@ -206,8 +210,8 @@ async def test_report_keeps_the_first_error_message(server: Simulation, api: Any
 
 
 async def test_each_failing_pdb_counts_as_one_blocked_key(server: Simulation, api: Any) -> None:
-    """When the evictions of a node's three pods fail and those pods belong to two PDBs, the `eviction_blocked_keys`
-    gauge should be 2.
+    """When the evictions of three pods on one node fail and those pods belong to two PDBs, the `eviction_blocked_keys`
+    gauge should be 2: one per PDB, and not one per pod.
     """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -223,7 +227,9 @@ async def test_each_failing_pdb_counts_as_one_blocked_key(server: Simulation, ap
 
 
 async def test_next_step_resends_cancelled_evictions(server: Simulation, api: Any) -> None:
-    """When a step is cancelled with one eviction in flight and one queued, the next step should send both."""
+    """When `Drainer.step` is cancelled with one eviction in flight and another not yet sent, the next call should evict
+    both pods.
+    """
     server.budget("web", 2)
     for node in server.nodes(1) * 2:
         server.pod(node)
@@ -263,7 +269,9 @@ async def test_rejected_pod_is_retried_early_only_when_it_finishes(
 
 
 async def test_replaced_pod_is_counted_as_gone(server: Simulation, api: Any) -> None:
-    """When an eviction meets a new pod of the same name, the metrics should count the old pod as gone."""
+    """When a pod is recreated under the same name while its eviction is in flight, `drain` should count that eviction
+    in `eviction_attempts_total{result="gone"}`.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
     pod = server.pod(*server.nodes(1))
@@ -284,7 +292,9 @@ async def test_drain_waits_for_a_deselected_terminating_pod(server: Simulation, 
 
 
 async def test_unrelated_new_pod_is_evicted_immediately(server: Simulation, api: Any) -> None:
-    """When a pod arrives whose workload has had no eviction, it should be evicted without a pause."""
+    """When a pod appears on a node during its drain and no pod of the same workload has been evicted, `drain` should
+    evict the new pod immediately.
+    """
     server.pod(*server.nodes(1), stops_after=5)
     server.later(2, server.pod, "n0", "db")
     await drain(api, "n0")
@@ -292,7 +302,9 @@ async def test_unrelated_new_pod_is_evicted_immediately(server: Simulation, api:
 
 
 async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, api: Any) -> None:
-    """When listing PDBs fails once, a single node should evict at once, because it competes with no other node."""
+    """When only one node is drained and the first LIST of PDBs fails, `drain` should evict without waiting for the PDB
+    cache, because no other node competes for disruptions.
+    """
     pod = server.pod(*server.nodes(1))
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
     await drain(api, "n0")
@@ -303,8 +315,8 @@ async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, a
 
 
 async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, api: Any) -> None:
-    """When the PDB watch fails to start and its retry becomes due during a slow `Drainer.step`, that step should
-    request a requeue after one second.
+    """When the PDB informer fails to start and its retry is already overdue by the end of a slow `Drainer.step` call,
+    that call should request a requeue after one second.
     """
     server.pod(*server.nodes(1), stops_after=None)
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
@@ -314,8 +326,8 @@ async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, a
 
 
 async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: Any) -> None:
-    """When RBAC forbids watching pods and polling the node fails while a PDB blocks all its pods, `Drainer.step` should
-    request a requeue after one second.
+    """When a `Drainer` has to poll because RBAC forbids watching pods, and a GET of the node fails, `step` should
+    request a requeue after one second. This holds even though a PDB blocks the node's only pod.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -343,13 +355,15 @@ async def test_blocked_pod_does_not_stop_polling(server: Simulation, api: Any) -
 
 
 async def test_step_fails_for_a_missing_node(api: Any) -> None:
-    """When an operator names a node that has never existed, the first step should fail it."""
+    """When `Drainer.step` is called for a node that does not exist, it should return a failed result that says so."""
     async with drainer_of(api) as drainer:
         assert await drainer.step("n9") == NodeProgress("n9", failed=True, problem="the node does not exist")
 
 
 async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, api: Any) -> None:
-    """When a drain has no timeout and its cordon keeps failing, it should give up with the attempt after 15 seconds."""
+    """When `drain` has no timeout and every PATCH to cordon the node gets a 500, it should retry with backoff and fail
+    after 15 seconds.
+    """
     server.nodes(1)
     server.faults.add(match("patch", NODES), INTERNAL_ERROR, times=None)
     await failing_drain(api, "n0", timeout=None)
@@ -357,8 +371,8 @@ async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, 
 
 
 async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation, api: Any) -> None:
-    """When a node becomes unreachable while a pod terminates, the drain's result should list that pod in `unconfirmed`
-    and not also in `skipped`.
+    """When a node becomes unreachable while a pod terminates, the drain's result should list that pod only under
+    `unconfirmed` (no kubelet confirmed that it stopped), and not also under `skipped`.
     """
     server.pod(*server.nodes(1), stops_after=None)
     server.later(2, server.report, "n0", "Unknown")
@@ -367,7 +381,9 @@ async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation
 
 
 async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any) -> None:
-    """When the node's status changes and the next step comes ten seconds later, the drain should not be forgotten."""
+    """When the kubelet updates the node's status between two `Drainer.step` calls, the second call should still list
+    the pod that the first call evicted.
+    """
     server.pod(*server.nodes(1), stops_after=None)
     async with drainer_of(api) as drainer:
         await drainer.step("n0")
@@ -377,7 +393,9 @@ async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any
 
 
 async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation, api: Any) -> None:
-    """When a drain that ignores volumes has its node uncordoned, it should cordon it again at once."""
+    """When another client uncordons the node during `drain(wait_for_volumes=False)`, the drain should cordon it again
+    at once.
+    """
     server.pod(*server.nodes(1), stops_after=9)
     server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
     await drain(api, "n0", wait_for_volumes=False)
@@ -385,8 +403,8 @@ async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation,
 
 
 async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, api: Any) -> None:
-    """When a node is uncordoned during its drain and a pod that tolerates the cordon is then updated, the `Drainer`
-    should still call `wake` for the node.
+    """When a node is uncordoned during its drain, the `Drainer` should keep reacting to its pods. An update of a pod
+    that tolerates the cordon should still request a reconcile through `wake`.
     """
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
@@ -406,8 +424,9 @@ async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, ap
 
 
 async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When two nodes are drained in sequence and each has a replica that tolerates the cordon, `drain` should evict the
-    second replica instead of leaving it as the replacement of the first.
+    """When two nodes are drained in sequence and each already has a replica that tolerates the cordon, `drain` should
+    evict both. It should not mistake the second replica for the first one's replacement, which would be allowed to
+    stay.
     """
     nodes = server.nodes(2)
     for node in nodes:
@@ -417,8 +436,8 @@ async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, 
 
 
 async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When a pod that tolerates the cordon cannot be decoded until after another replica's eviction, `drain` should
-    evict it instead of leaving it as that replica's replacement.
+    """When a malformed pod becomes readable only after another replica's eviction, `drain` should evict it too.
+    Although the pod tolerates the cordon, it is not a newly created replacement, which would be allowed to stay.
     """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -430,7 +449,9 @@ async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: An
 
 
 async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) -> None:
-    """When polling finds a new pod that tolerates the cordon and replaces no evicted pod, `drain` should evict it."""
+    """When RBAC forbids watching pods and an unrelated pod that tolerates the cordon appears on the node, `drain`
+    should find that pod by polling and evict it.
+    """
     server.pod(*server.nodes(1), stops_after=5)
     server.forbid(PODS, "watch")
     server.later(1.5, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
@@ -438,7 +459,9 @@ async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) 
 
 
 async def test_replacements_of_many_workloads_are_recognized(server: Simulation, api: Any) -> None:
-    """When the pods of several StatefulSets return one after another, each should be recognized as a replacement."""
+    """When the evicted pods of eight StatefulSets tolerate the cordon and are recreated on the same node, `drain`
+    should leave all eight new pods there instead of evicting them again.
+    """
     server.nodes(1)
     for number in range(8):
         server.pod(
@@ -468,8 +491,8 @@ async def test_last_replica_waits_for_an_externally_deleted_one(
 
 
 async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation, api: Any) -> None:
-    """When `Drainer.forget` is called for a node whose pod is still terminating, `keep_one_ready` should still delay
-    the eviction of that workload's last ready pod on another node.
+    """When `Drainer.forget` abandons a node whose evicted replica is still terminating, a `Drainer` with
+    `keep_one_ready=True` should still delay evicting that workload's last ready pod on another node.
     """
     for node in server.nodes(2):
         server.pod(node, stops_after=9)
@@ -492,8 +515,8 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
 
 @pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
 async def test_an_evicted_replica_is_forgotten(server: Simulation, api: Any, pause: int, lists: int) -> None:
-    """When a replica was evicted more than ten minutes ago, a `Drainer` with `keep_one_ready` should evict the next
-    replica without listing pods to look for a replacement.
+    """When a workload's previous eviction was over ten minutes ago, a `Drainer` with `keep_one_ready=True` should evict
+    the next replica without first listing pods to check that the previous one was replaced.
     """
     for node in server.nodes(3)[:2]:
         server.pod(node)
@@ -519,8 +542,8 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
 
 @pytest.mark.parametrize("uncordoned", [False, True])
 async def test_failed_read_keeps_a_cordoned_node_detaching(server: Simulation, api: Any, uncordoned: bool) -> None:
-    """When the GET of a node fails while its drain waits only for volumes, `Drainer.step` should still report
-    `detaching`, unless the node has been uncordoned.
+    """When a drain waits only for volumes to detach and a GET of the node fails, `Drainer.step` should keep reporting
+    `detaching=True`. If the node was uncordoned meanwhile, it should report False.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:

@@ -93,8 +93,9 @@ def test_restarted_drain_moves_to_the_back() -> None:
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
 def test_only_idle_decisions_are_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
-    """When `decide` chooses a pod to evict, finds an eviction in flight or skips an overdue node, its result should not
-    be `is_idle`, which would let later steps reuse that result.
+    """When `decide` finds that all pods queued for a PDB must simply keep waiting, it should mark its result as
+    cacheable (`is_idle`). It should not if a pod can be evicted, an eviction is in flight, or a node's reconcile is
+    overdue.
     """
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))

@@ -29,7 +29,9 @@ def handlers(factory):
 
 @pytest.mark.parametrize("names_its_node", [False, True])
 async def test_closed_drainers_leak_nothing(server, factory, names_its_node):
-    """When many Drainers are closed beside one that stays, none of their handlers, tasks or memory should remain."""
+    """When ten Drainers are used and closed while another on the same informer factory stays open, the closed ones
+    should leave no event handler or task behind, and be garbage collected.
+    """
     nodes = server.nodes(11)
     server.budget("web", 0)
     for node in nodes:
@@ -52,7 +54,9 @@ async def test_closed_drainers_leak_nothing(server, factory, names_its_node):
 
 
 async def test_the_other_drainer_keeps_working(server, factory):
-    """When one of two Drainers is closed, only the other should be woken, and the last close should stop the informers."""
+    """When two Drainers share informers and one is closed, only the open one should still react to PDB updates. Closing
+    that one too should stop the informers.
+    """
     server.budget("web", 0)
     woken = []
     first, second = Drainer(factory, wake=woken.append), Drainer(factory, wake=woken.append)
@@ -70,8 +74,8 @@ async def test_the_other_drainer_keeps_working(server, factory):
 
 
 async def test_blocked_nodes_are_given_up(server, factory):
-    """When a `Drainer` is closed while a PDB blocks its nodes, it should remove those nodes from the throttle and never
-    call `wake` for them.
+    """When a `Drainer` is closed while a PDB blocks its nodes, it should remove their retry delays from the throttle,
+    and never again request a reconcile through its `wake` callback.
     """
     server.budget("web", 0)
     woken, throttle = [], EvictionThrottle(clock=asyncio.get_running_loop().time)
@@ -89,7 +93,9 @@ async def test_blocked_nodes_are_given_up(server, factory):
 
 @pytest.mark.parametrize("seconds", [0, 1])
 async def test_close_waits_for_a_running_step(server, factory, seconds):
-    """When a step is starting the informers or evicting a pod, `close` should return after it, and leave no informer."""
+    """When `Drainer.close` is called while `Drainer.step` is running, it should wait for that call to finish, and leave
+    no informer running.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(3))
     drainer = Drainer(factory, wake=lambda _: None)
@@ -101,7 +107,9 @@ async def test_close_waits_for_a_running_step(server, factory, seconds):
 
 @pytest.mark.parametrize("state", ["unused", "used", "its factory has stopped"])
 async def test_step_after_close_raises(server, factory, state):
-    """When a Drainer is closed, even several times at once, a further step should raise and cordon nothing."""
+    """When `Drainer.step` is called after `close`, it should raise a RuntimeError without cordoning the node. Calling
+    `close` twice concurrently should be harmless.
+    """
     server.nodes(2)
     drainer = Drainer(factory, wake=lambda _: None)
     if state != "unused":

@@ -58,7 +58,9 @@ async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
 
 
 async def test_drain_works_on_the_plain_fake_server(caplog: pytest.LogCaptureFixture) -> None:
-    """When a user's test has only a node and a pod, it should be drained without a warning."""
+    """When a `FakeApiServer` serves only nodes and pods, and no PDBs or VolumeAttachments, `drain` should evict the pod
+    without logging a warning.
+    """
     async with FakeApiServer([NODES, PODS]) as server, server.api_client() as api:
         evictions = FakeEvictions(server)
         server.create(NODES, {"metadata": {"name": "n0"}})
@@ -68,8 +70,8 @@ async def test_drain_works_on_the_plain_fake_server(caplog: pytest.LogCaptureFix
 
 
 async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> None:
-    """When one cordon is slow, it should evict nothing until that finishes, and also evict a pod scheduled in the
-    meantime.
+    """When cordoning one of two nodes is slow, `drain` should evict nothing until both are cordoned. It should also
+    evict a pod that was scheduled in the meantime.
     """
     nodes = server.nodes(2)
     server.pod("n0")
@@ -110,7 +112,9 @@ async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, a
     "fault", [faults.DropEvents(), INTERNAL_ERROR, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
 )
 async def test_drain_finishes_without_working_watches(server: Simulation, api: Any, fault: Any) -> None:
-    """When no watch delivers anything, it should still find a pod that comes late, and end only after the last one."""
+    """When every WATCH fails or delivers no events, `drain` should still evict a pod that appears during the drain, and
+    return only once the node is empty.
+    """
     server.nodes(1)
     server.pod("n0", stops_after=10)
     server.later(8, server.pod, "n0", "late")
@@ -133,7 +137,9 @@ async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, a
 async def test_invalid_pod_fails_the_drain_before_the_timeout(
     server: Simulation, api: Any, bad: bytes, at: int
 ) -> None:
-    """When a pod is or becomes invalid, it should fail and name that pod as soon as the other pods are gone."""
+    """When a pod's JSON cannot be decoded, `drain` should fail with that pod's name as soon as the other pods are gone,
+    instead of waiting for its timeout.
+    """
     server.nodes(1)
     server.budget("db", 0)
     db, _ = server.pod("n0", "db"), server.pod("n0", stops_after=5)
@@ -183,7 +189,9 @@ async def test_uncordoned_node_is_cordoned_again(
 
 
 async def test_repeated_uncordons_fail_the_drain(server: Simulation, api: Any) -> None:
-    """When every cordon is undone, it should stop fighting and say so, and not call the node drained."""
+    """When another client uncordons the node after every cordon, `drain` should give up after four cordons, and fail
+    with "another program keeps uncordoning the node".
+    """
     server.pod(*server.nodes(1), stops_after=9)
     for tenth in range(1, 100):
         server.later(tenth / 10, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -192,7 +200,9 @@ async def test_repeated_uncordons_fail_the_drain(server: Simulation, api: Any) -
 
 
 async def test_replaced_node_is_not_cordoned(server: Simulation, api: Any) -> None:
-    """When a new machine takes the node's name, it should not be cordoned."""
+    """When a node is deleted and recreated under the same name during its drain, `drain` should fail without cordoning
+    the new node.
+    """
     server.pod(*server.nodes(1), stops_after=None)
     server.later(3, lambda: (server.delete(NODES, "n0"), server.nodes(1)))
     assert "was replaced" in str(await failing_drain(api, "n0"))
@@ -203,7 +213,9 @@ async def test_replaced_node_is_not_cordoned(server: Simulation, api: Any) -> No
 
 
 async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: Any) -> None:
-    """When time is up, the error should name every pod in the way and carry the result so far."""
+    """When `drain` times out, its exception should name every blocked or terminating pod, and carry each node's
+    progress in `result`.
+    """
     nodes = server.nodes(2)
     server.budget("db", 0)
     blocked, stuck = [server.pod("n0", "db") for _ in range(7)], server.pod("n0", stops_after=None)
@@ -247,7 +259,9 @@ PERMANENT_FAILURES: dict[str, Callable[[Simulation], object]] = {
 
 @pytest.mark.parametrize("text", PERMANENT_FAILURES)
 async def test_permanent_failure_ends_only_its_own_node(server: Simulation, api: Any, text: str) -> None:
-    """When one node needs manual intervention, it should fail that node early, and drain the node that shares its PDB."""
+    """When two nodes share a PDB and the first has a problem that retries cannot fix, `drain` should fail the first
+    node long before the timeout, and still drain the second.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     for node in ("n0", "n1", "n1"):
@@ -286,8 +300,8 @@ async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulati
 async def test_lossy_evictions_require_their_flags(
     server: Simulation, api: Any, given: int | None, sent: int | None
 ) -> None:
-    """When an eviction would lose a pod or its data, it should evict nothing without the required flags, and never send
-    a grace period of zero.
+    """When a node has an unmanaged pod with an `emptyDir`, `drain` should evict nothing unless both `force` and
+    `delete_emptydir_data` are set. It should also send `grace_period=0` as 1 s, to avoid a force deletion.
     """
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
@@ -299,7 +313,9 @@ async def test_lossy_evictions_require_their_flags(
 
 
 async def test_invalid_arguments_raise_before_any_request(server: Simulation, api: Any) -> None:
-    """When an argument is invalid, it should be named before anything is sent."""
+    """When `drain` is given an invalid argument such as `timeout="10m"`, it should raise an error that names the
+    argument, without sending a request.
+    """
     bad: Any
     for bad in ("", "n0,n1", "node/n0", "n0\n", ["n0", None], None, {"metadata": {"name": "n0"}}):
         with pytest.raises((TypeError, ValueError), match="name"):
@@ -344,8 +360,8 @@ WAYS_TO_UNBLOCK: dict[str, Callable[[Simulation], object]] = {
 @pytest.mark.long
 @pytest.mark.parametrize("opening", WAYS_TO_UNBLOCK)
 async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api: Any, opening: str) -> None:
-    """When a PDB requires all of its pods, `drain` should try each pod once, then send one eviction every 30 s in
-    total, and finish as soon as the PDB stops blocking.
+    """When a PDB can never allow a disruption, `drain` should try each of its pods once, and then only one pod every 30
+    s across all nodes. It should finish as soon as the PDB stops blocking.
     """
     nodes = server.nodes(3)
     server.budget("db", 0)
@@ -376,7 +392,7 @@ async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, 
 
 
 async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> None:
-    """When two drains share a node and a PDB, both should end at the PDB's pace."""
+    """When two concurrent `drain` calls have a node and a PDB in common, both should finish as fast as the PDB allows."""
     server.budget("web", 1)
     for node in server.nodes(3) * 2:
         server.pod(node)
@@ -386,7 +402,9 @@ async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> N
 
 @pytest.mark.parametrize("observed", [0, 1])
 async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, api: Any, observed: int) -> None:
-    """When the disruption controller fails on a PDB, each node that waits for it should name the cause."""
+    """When a PDB has a `SyncFailed` condition, the error from `drain` should quote the condition's message for each
+    node that the PDB blocks.
+    """
     nodes, cause = server.nodes(2), "jobs.batch does not implement the scale subresource"
     server.budget("web", 0)
     condition = {"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": cause}
@@ -397,7 +415,9 @@ async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, ap
 
 
 async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: Any) -> None:
-    """When evictions fail with a text that changes each time, the report should give the cause, and stay the same."""
+    """When evictions get three "failed calling webhook" errors that differ only in a port number, `drain` should report
+    that cause to `on_progress` only once.
+    """
     server.pod(*server.nodes(1))
     for port in range(3):
         server.faults.add(EVICTION, faults.status_answer(500, "InternalError", f"failed calling webhook: port {port}"))
@@ -420,7 +440,9 @@ async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation,
 
 @pytest.mark.long
 async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
-    """When a PDB blocks the first nodes, it should not delay later nodes that share other PDBs with them."""
+    """When a database's PDB blocks the first two of six nodes, `drain` should finish the other four as quickly as
+    without that block, even though all six share other PDBs.
+    """
 
     async def done_at(*, blocked: bool) -> dict[str, float]:
         async with Simulation() as server, server.api_client() as api:
@@ -437,8 +459,8 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
 
 
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
-    """When enough other pods become healthy, it should evict an unready pod at once, although its PDB allows no
-    disruption.
+    """When a PDB's `currentHealthy` reaches `desiredHealthy`, `drain` should evict its unready pod at once, although
+    `disruptionsAllowed` is still 0.
     """
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
@@ -480,8 +502,8 @@ async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -
 
 
 async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: Any) -> None:
-    """When a webhook rejects one pod of a PDB, it should be tried once per interval, and the others use the allowed
-    disruptions.
+    """When a webhook keeps denying the eviction of one of a PDB's pods, `drain` should use the allowed disruptions for
+    the other pods, and retry the denied pod once per `retry_interval`.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -497,7 +519,9 @@ async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: 
 async def test_forbidden_pdbs_fall_back_to_the_throttle(
     server: Simulation, api: Any, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When RBAC forbids reading PDBs, it should retry at the throttle's interval, and warn once about the permission."""
+    """When RBAC forbids listing or watching PDBs, `drain` should retry a blocked eviction at the interval of the
+    caller's `EvictionThrottle`, and warn once about the missing permission.
+    """
     server.pod(*server.nodes(1))
     server.budget("web", 0)
     server.forbid(BUDGETS, verb)
@@ -517,8 +541,8 @@ async def test_forbidden_pdbs_fall_back_to_the_throttle(
 async def test_old_tolerating_pod_seen_late_is_evicted(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
 ) -> None:
-    """When a pod that tolerates the cordon existed before the drain but is first seen during it, `drain` should evict
-    that pod instead of leaving it as an evicted pod's replacement.
+    """When `drain` notices an old pod late, for example because it only now matches `pod_selector`, it should evict it.
+    Although the pod tolerates the cordon, it is not a newly created replacement, which would be allowed to stay.
     """
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
@@ -572,8 +596,8 @@ async def test_dry_run_reports_without_changing_anything(server: Simulation, api
 async def test_progress_reports_changes_and_the_log_repeats(
     server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a drain waits, `on_progress` should receive changes only; without it the log should repeat itself every
-    minute.
+    """When a PDB blocks `drain` for minutes, `on_progress` should be called only when the status changes. Without that
+    callback, `drain` should log the status every minute.
     """
     caplog.set_level(logging.INFO, "eviction")
     server.pod(*server.nodes(1))

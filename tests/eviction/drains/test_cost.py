@@ -63,15 +63,17 @@ async def work_for_four_evictions(work: Counter[str], *, unrelated: int = 0, blo
 
 
 async def test_unrelated_pdbs_add_no_selector_tests(work: Counter[str]) -> None:
-    """When a namespace has many PDBs that select no pod of the drain, no eviction should test their selectors."""
+    """When a namespace has 40 PDBs that match none of the drained pods, the drain should not evaluate all their label
+    selectors for each eviction.
+    """
     few, many = [await work_for_four_evictions(work, unrelated=count) for count in (1, 40)]
     assert 0 < many["selects"] < 40
     assert many["selects"] <= 2 * few["selects"]  # the number of steps depends on how events are batched
 
 
 async def test_unchanged_queues_are_not_decided_again(work: Counter[str]) -> None:
-    """When a node also waits for 40 PDBs that do not change, the drain should not call `decide` again for each of them
-    on every eviction.
+    """When 40 unchanged PDBs block some of a node's pods, evicting its other pods should not make the drain recompute
+    (with `decide`) which pod goes next for each of those PDBs.
     """
     few, many = [await work_for_four_evictions(work, blocking=count) for count in (1, 40)]
     assert 0 < many["decide"] <= few["decide"] + 10
@@ -83,7 +85,9 @@ def known(name: str, selector: object) -> KnownBudget:
 
 @pytest.mark.parametrize("form", ["matchLabels", "In", "Exists"])
 def test_shared_label_does_not_defeat_the_index(work: Counter[str], form: str) -> None:
-    """When 500 selectors begin with the same label, a lookup should still test only the PDBs that are likely to match."""
+    """When 500 PDBs all have `instance=shop` in their selectors, `KnownBudgets.selecting` should still find a pod's PDB
+    by evaluating at most two selectors.
+    """
     budgets = KnownBudgets()
     for name in (f"app-{number}" for number in range(500)):
         selectors = {

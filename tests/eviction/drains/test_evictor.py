@@ -28,7 +28,9 @@ async def test_rejection_count_restarts_for_another_kind(server: Simulation, api
 
 
 async def test_a_pause_applies_to_every_pod(server: Simulation, api: Any) -> None:
-    """When the API server asks for a pause, pods that have not been tried should wait for its end, and say why."""
+    """When an overloaded API server rejects one node's eviction with Retry-After, `Drainer.step` should delay another
+    node's eviction too, and report "the API server is overloaded".
+    """
     for node in server.nodes(2):
         server.pod(node, node)
     server.evictions.overload(retry_after=8)
@@ -60,7 +62,9 @@ async def test_redirect_fails_the_drain_quickly(server: Simulation, api: Any) ->
 async def test_evictions_are_serialized_only_under_a_pdb(
     server: Simulation, api: Any, allowed: int | None, times: list[int]
 ) -> None:
-    """When responses are slow, a node should send five evictions at a time, but only one at a time under a PDB."""
+    """When a node has six pods, `drain` should send up to five evictions concurrently. If the pods share a PDB, it
+    should send one at a time.
+    """
     if allowed:
         server.budget("web", allowed)
     for node in server.nodes(1) * 6:
@@ -87,7 +91,9 @@ async def test_a_permanent_rejection_is_not_hammered(server: Simulation, api: An
 async def test_denied_pod_is_retried_every_five_seconds(
     server: Simulation, api: Any, own_throttle: bool, times: list[int]
 ) -> None:
-    """When a webhook rejects a pod, it should be retried every five seconds, unless the caller brings a throttle."""
+    """When a webhook denies an eviction, `drain` should retry every five seconds by default. If the caller passes an
+    `EvictionThrottle`, it should use that throttle's interval instead.
+    """
     server.pod(*server.nodes(1))
     server.evictions.deny("later")
     throttle = EvictionThrottle(8, clock=asyncio.get_running_loop().time) if own_throttle else None
@@ -96,7 +102,9 @@ async def test_denied_pod_is_retried_every_five_seconds(
 
 
 async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api: Any) -> None:
-    """When a retry within the throttle's interval gets a Retry-After that outlasts it, the pod should wait that long."""
+    """When a webhook denies an eviction twice, the second time with `Retry-After: 50`, `drain` should wait the full 50
+    s instead of the usual 5 s.
+    """
     server.pod(*server.nodes(1))
     denial = 'admission webhook "migrate" denied the request'
     server.faults.add(EVICTION, faults.status_answer(429, "", denial), times=1)
@@ -106,7 +114,9 @@ async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api:
 
 
 async def test_retry_after_of_a_pdb_does_not_postpone_the_next_probe(server: Simulation, api: Any) -> None:
-    """When a PDB is still being processed just before the throttle's interval ends, it should be retried at that end."""
+    """When an eviction at 28 s gets a 429 with `Retry-After: 10` because its PDB is "still being processed", `drain`
+    should still make its regular retry at 30 s.
+    """
     server.pod(*server.nodes(1))
     server.budget("web", 0)
     server.later(28, server.budget, "web", 1)

@@ -52,8 +52,8 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 async def test_tolerating_pod_that_replaces_nothing_must_leave(
     server: Simulation, api: Any, arrives_at: int, app: str
 ) -> None:
-    """When a pod tolerates the cordon but replaces no evicted pod, it should require its eviction, even under a
-    blocking PDB.
+    """When a pod tolerates the cordon but was not created to replace an evicted pod, `drain` should not leave it on the
+    node. If a PDB blocks that pod, the drain should fail.
     """
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
@@ -67,8 +67,8 @@ async def test_tolerating_pod_that_replaces_nothing_must_leave(
 
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
 async def test_only_the_tolerating_replacement_stays(server: Simulation, api: Any, tolerations: Any) -> None:
-    """When an evicted pod's replacement tolerates the cordon, it should leave that pod but evict other pods of the
-    workload.
+    """When one pod is evicted and two new replicas that tolerate the cordon appear on the node, `drain` should leave
+    the first there as the evicted pod's replacement, and evict the second.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
     server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
@@ -82,7 +82,9 @@ async def test_only_the_tolerating_replacement_stays(server: Simulation, api: An
 
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
 async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation, api: Any, owner: str) -> None:
-    """When an operator keeps stepping a drained node, it should leave the replacement pod until the node is uncordoned."""
+    """When an evicted pod tolerates the cordon and is recreated on the same node, repeated `Drainer.step` calls should
+    leave the new pod alone. After an uncordon, the next call should evict it.
+    """
     server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
     async with InformerFactory(api) as factory:
         drainer = Drainer(factory, wake=lambda _: None)
@@ -97,8 +99,8 @@ async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation
 
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
-    """When two pods that tolerate the cordon are scheduled on an already drained node, `drain` should list the one that
-    replaces an evicted pod in `left`, and evict the other.
+    """When two pods that tolerate the cordon land on a drained node while another node is still draining, `drain`
+    should notice both. It should leave the one that replaces an evicted pod, and evict the unrelated one.
     """
     nodes = server.nodes(2)
     server.pod("n0", "db")
@@ -115,7 +117,9 @@ async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: An
 
 
 async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: Any) -> None:
-    """When the caller uncordons a node as soon as it is done, the end of the drain should leave it alone."""
+    """When a drained node is uncordoned while another node is still draining, `drain` should neither cordon it again
+    nor evict its new pods.
+    """
     server.pod(server.nodes(2)[1], stops_after=9)
     server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
     server.later(4, server.pod, "n0", "db")
@@ -128,8 +132,8 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
-    """When a pod's PDB is deleted only after a system-critical pod has gone, `drain` should avoid a deadlock by
-    evicting the unprotected pod, then the critical pod, and then the protected pod.
+    """When a PDB will block a pod until a system-critical pod is gone, `drain` should not deadlock by saving the
+    critical pod for last. It should evict the critical pod once the pods without a PDB are gone.
     """
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
@@ -153,7 +157,9 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
 async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     server: Simulation, api: Any, options: Any, asked_at: int
 ) -> None:
-    """When another pod waits for a PDB that can recover, a critical pod should wait, but not for ever."""
+    """When a PDB blocks an ordinary pod until a replacement is ready, `drain` should postpone evicting a
+    system-critical pod for at most half its timeout, or ten minutes if it has no timeout.
+    """
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
         server.pod(node)
@@ -163,9 +169,9 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     assert [at for at, _, name in server.evicted if name == dns] == [pytest.approx(asked_at)]
 
 
-async def test_last_is_strict(server: Simulation, api: Any) -> None:
-    """When a PDB blocks an ordinary pod until the timeout, `drain` should still evict a system-critical pod, but not a
-    pod that matches the `last` label selector.
+async def test_pod_matching_last_waits_even_until_the_timeout(server: Simulation, api: Any) -> None:
+    """When a PDB blocks an ordinary pod until the timeout, `drain` should still evict a system-critical pod. It should
+    never evict a pod that the caller asked to evict last, with the `last` label selector.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -211,7 +217,9 @@ async def test_one_replica_stays_ready(
 async def test_last_replica_is_evicted_without_a_replacement(
     server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
 ) -> None:
-    """When no replacement becomes ready, it should still evict the last replica before the timeout."""
+    """When one of two replicas is evicted and no replacement becomes ready, `drain` should eventually stop waiting and
+    evict the other replica before the timeout.
+    """
     for name in server.nodes(2):
         server.pod(name, stops_after=10, moves_to=moves_to)
     await drain(api, ["n0", "n1"], **options)
@@ -240,7 +248,9 @@ async def test_last_replica_is_evicted_without_a_replacement(
 async def test_tight_timeout_reserves_the_grace_period(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
-    """When the timeout is short, it should evict the last replica early enough for its grace period."""
+    """When `drain` keeps a workload's last replica running while it waits for a replacement, it should stop waiting
+    early enough for that replica to terminate before the timeout.
+    """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=moves_to, grace=grace, terminationGracePeriodSeconds=grace)
     if "last" in options:
@@ -262,7 +272,9 @@ async def test_slow_termination_still_meets_the_timeout(
     limit: int,
     asked_at: int,
 ) -> None:
-    """When pods need longer than their grace period and the replacement is slow, the drain should still end in time."""
+    """When two replicas take longer than their grace period to terminate and no replacement is ready in time, `drain`
+    should still evict the second replica early enough to meet its timeout.
+    """
     for name in server.nodes(2):
         server.pod(
             name, stops_after=stops_after, moves_to=("spare", 300), grace=grace, terminationGracePeriodSeconds=grace
@@ -275,8 +287,8 @@ async def test_slow_termination_still_meets_the_timeout(
 async def test_the_other_replica_shows_how_long_pods_need(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
-    """When a workload's last replica waits for a replacement that is not ready in time, `drain` should evict it earlier
-    if the first replica overran its grace period by more than five seconds, to meet the timeout.
+    """When the first of two replicas overruns its grace period by more than five seconds, `drain` should expect the
+    second to be slow too. It should stop waiting for a replacement sooner, to meet its timeout.
     """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
@@ -329,7 +341,9 @@ async def test_stuck_replica_does_not_block_another_node(server: Simulation, api
 
 
 async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, api: Any) -> None:
-    """When only two nodes may be drained at a time, all should be cordoned first, and the others say that they wait."""
+    """When `drain(parallel=2)` is given seven nodes, it should cordon all of them but empty only two at a time. A node
+    whose drain has not begun should report that it waits for its turn.
+    """
     nodes = server.nodes(7)
     for node in nodes:
         server.pod(node, node, stops_after=10)
@@ -420,8 +434,8 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a PDB blocks an eviction, a dry run should fail unless the PDB is known to allow it once more pods are
-    ready. With `strict=True`, it should fail unless the PDB actually allows the eviction in time.
+    """When a PDB blocks an eviction, `drain(dry_run=True)` should succeed only if the PDB's status shows that more
+    ready pods would unblock it. With `strict=True`, the PDB must actually allow the eviction before the timeout.
     """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
@@ -479,7 +493,9 @@ async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) 
 
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), EVICTION, match("list", PODS)])
 async def test_timed_out_requests_are_retried(server: Simulation, api: Any, which: Any) -> None:
-    """When two requests get no response within the limit, they should be repeated."""
+    """When a GET, LIST, cordon or eviction twice gets no response within `request_timeout`, `drain` should retry it and
+    succeed.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(which, faults.NoAnswer(), times=2)
     await drain(api, "n0", request_timeout=2, timeout=15)
@@ -506,7 +522,9 @@ async def test_timed_out_requests_are_retried(server: Simulation, api: Any, whic
 async def test_strict_drain_fails_if_anything_remains(
     server: Simulation, api: Any, pod: Any, options: Any, text: str
 ) -> None:
-    """When a pod or a volume may still be on the node, a strict drain should fail."""
+    """When a volume is still attached or a pod may still be running on the node, `drain(strict=True)` should fail and
+    say what remains.
+    """
     server.pod(*server.nodes(1), **pod)
     server.report("n0", "Unknown" if "unconfirmed" in text else "True")
     assert f"n0: {text}" in str(await failing_drain(api, "n0", strict=True, **options))
@@ -548,7 +566,9 @@ async def test_deleted_node_is_done_once_its_pods_are_gone(server: Simulation, a
 
 
 async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, api: Any) -> None:
-    """When a drain is cancelled before a node's first report, a final report should list the evictions that were sent."""
+    """When `drain` is cancelled before it has reported any progress, it should still call `on_progress` once, listing
+    the evicted pod and the pod whose eviction is in flight.
+    """
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(match("create", name=second), faults.NoAnswer())
     reports: list[NodeProgress] = []
@@ -560,7 +580,9 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
 
 
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
-    """When listing replacements fails, it should keep the last replica as if a replacement were starting."""
+    """When the LIST that looks for an evicted replica's replacement keeps failing, `drain` should assume that one is
+    starting. It should keep the workload's last replica running for half the timeout.
+    """
     for name in server.nodes(2):
         server.pod(name)
     server.faults.add(lambda request: "labelSelector" in request.query, INTERNAL_ERROR, times=None)

@@ -16,7 +16,9 @@ from .simulation import EVICTION, Simulation
 
 
 async def test_metrics_count_missing_pods_and_overloads(server: Simulation, api: Any) -> None:
-    """When a pod is gone before a slow response, and then the server is overloaded, the metrics should say so."""
+    """When a `Drainer` evicts a pod that was just deleted, the metrics should count an attempt with `result="gone"`. An
+    eviction postponed by an overloaded API server should count as throttled with `reason="overload"`.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
     nodes = server.nodes(2)
@@ -34,7 +36,9 @@ async def test_metrics_count_missing_pods_and_overloads(server: Simulation, api:
 
 
 async def test_resume_latency_is_recorded(server: Simulation, api: Any) -> None:
-    """When an operator steps one second after a PDB has begun to allow the eviction, that latency should be recorded."""
+    """When `Drainer.step` evicts a pod one second after its PDB stopped blocking, `eviction_resume_latency_seconds`
+    should record one second.
+    """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))

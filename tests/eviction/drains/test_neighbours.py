@@ -57,7 +57,9 @@ async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> Non
 
 
 async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a pod that its PDB has rejected loses labels and owner, it should need `force` like any such pod."""
+    """When a pod that a PDB blocks loses its labels and `ownerReferences`, `drain` should fail instead of evicting it,
+    because a pod without a controller requires `force=True`.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(5, lambda: server.edit(pod, labels={}, ownerReferences=[]))
@@ -66,8 +68,8 @@ async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None
 
 
 async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a rejected pod loses its labels, and its controller lets go of it a moment later, it should need `force`
-    too.
+    """When a pod that a PDB blocks loses its labels, and its `ownerReferences` a moment later, `drain` should not evict
+    it in between. It should fail, because a pod without a controller requires `force=True`.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
@@ -78,7 +80,9 @@ async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, a
 
 
 async def test_queued_eviction_of_an_orphaned_pod_is_dropped(server: Simulation, api: Any) -> None:
-    """When a pod loses its controller while its eviction waits for another's response, that should not be sent."""
+    """When a pod loses its `ownerReferences` while its eviction is queued behind another pod's, `drain` should not send
+    that eviction, because no controller would recreate the pod.
+    """
     server.budget("web", 2)
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(EVICTION, faults.Delay(2))
@@ -119,8 +123,8 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 async def test_migrating_pod_is_tried_once_and_again_when_finished(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
-    """When a webhook reacts to evictions by live-migrating the pods' workloads, a drain should try each pod immediately
-    despite its blocking PDB, and again once that pod has completed.
+    """When an eviction request makes a webhook start a live migration, as in KubeVirt, a drain should send one for each
+    pod immediately, despite the blocking PDB. It should send another once the pod has completed.
     """
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
@@ -133,7 +137,9 @@ async def test_migrating_pod_is_tried_once_and_again_when_finished(
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
 async def test_status_updates_do_not_postpone_probes(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
-    """When a blocking PDB's status changes every 20 s, one pod should be tried in each interval, each in its turn."""
+    """When a PDB's status changes every 20 s but keeps blocking, a drain should still try one eviction every 30 s,
+    rotating through the PDB's pods.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 0}})
@@ -151,8 +157,9 @@ async def test_status_updates_do_not_postpone_probes(server: Simulation, api: An
 async def test_fake_blocking_pdb_is_not_stuck_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When the `budget` test helper creates a PDB with `allowed=0`, a drain should treat the block as temporary and
-    send no eviction. If all expected pods are healthy, the block is permanent, so it should try each pod once.
+    """When a test creates a PDB with the helper `budget(allowed=0)`, a drain should see a temporary block and wait
+    without evicting. With `expected=2`, the PDB needs all its pods and blocks permanently, so each pod should be tried
+    once.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
@@ -163,8 +170,8 @@ async def test_fake_blocking_pdb_is_not_stuck_by_default(
 
 
 async def test_unobserved_pdb_causes_no_hot_loop(server: Simulation, api: Any) -> None:
-    """When a stale cache allows a disruption but the server reports the PDB as unobserved, it should not retry every
-    second.
+    """When the cached PDB allows a disruption but every eviction gets a 429 saying that the PDB is "still being
+    processed", `drain` should send at most ten evictions in 95 s.
     """
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
@@ -210,7 +217,9 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
 
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
-    """When pods wait for manual intervention, a replacement or their node's turn, it should report the reason for each."""
+    """When PDBs block three pods for different reasons, `drain` should report each pod's own reason: its PDB can never
+    allow a disruption, another pod must become ready, or another node goes first.
+    """
     nodes = server.nodes(2)
     server.budget("db", 0)
     server.budget("web", 1, replaced_after=None)
@@ -248,8 +257,8 @@ async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: 
 
 
 async def test_invalid_pod_keeps_the_last_pod_running(server: Simulation, api: Any) -> None:
-    """When a pod is invalid, it should fail at once and keep the pod that is evicted last, which the invalid pod may
-    need.
+    """When a pod cannot be decoded, `drain(last="app=storage")` should fail at once without evicting the storage pod,
+    which the undecodable pod may still need.
     """
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
@@ -258,7 +267,7 @@ async def test_invalid_pod_keeps_the_last_pod_running(server: Simulation, api: A
 
 
 async def test_daemonset_pod_fails_the_drain_unless_ignored(server: Simulation, api: Any) -> None:
-    """When DaemonSets are not to be ignored, their pod should fail the drain before any eviction, as in kubectl."""
+    """When a node has a DaemonSet pod, `drain(ignore_daemonsets=False)` should fail before any eviction, like kubectl."""
     server.pod(*server.nodes(1))
     server.pod("n0", "agent", owner="DaemonSet", tolerations=[{"operator": "Exists"}])
     assert "agent-1 (of a DaemonSet" in str(await failing_drain(api, "n0", ignore_daemonsets=False))
@@ -280,8 +289,8 @@ def stateful(server: Simulation) -> str:
 async def test_drain_waits_only_for_volumes_of_evicted_pods(
     server: Simulation, api: Any, stateful: str, restart_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When volumes are attached, it should wait for those of evicted pods, even in a new call, but not for a
-    DaemonSet's.
+    """When an evicted pod and a DaemonSet pod both have attached volumes, `drain` should wait only for the evicted
+    pod's volume to detach. This should hold even if the drain is cancelled and started again.
     """
     with suppress(TimeoutError):
         await asyncio.wait_for(drain(api, stateful), restart_at)
@@ -298,7 +307,9 @@ async def test_drain_waits_only_for_volumes_of_evicted_pods(
 async def test_volume_timeout_succeeds_with_a_warning(
     server: Simulation, api: Any, options: Any, seconds: float, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When time is up for a volume, the drain should succeed, and the result and a warning name it."""
+    """When a volume is still attached after `volume_timeout` or `timeout`, `drain` should succeed anyway, and name the
+    volume in its result and in a warning.
+    """
     server.pod(*server.nodes(1), "db", detaches_after=900)
     result = await drain(api, "n0", **options)
     assert (result.done, result.nodes["n0"].volumes, server.elapsed) == (True, ("db-0",), pytest.approx(seconds))
@@ -377,8 +388,8 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
 
 
 async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api: Any) -> None:
-    """When `Drainer.step` is given a `volume_timeout` that ends after its deadline, it should wait that long for an
-    attached volume, and report the node as done from then on.
+    """When `Drainer.step` has a 3 s deadline and `volume_timeout=10`, it should wait the full 10 s for a volume to
+    detach, and then report the node as done.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
@@ -392,8 +403,8 @@ async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api
 
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
 async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: Any, uncordoned_at: float) -> None:
-    """When an empty node is uncordoned and cannot be read, it should neither report it as drained nor requeue
-    immediately.
+    """When an emptied node is uncordoned while every GET of it fails, `Drainer.step` should keep requeuing with a delay
+    instead of reporting it as drained. Once GETs succeed, it should cordon the node again.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     server.later(0.6, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=None))
@@ -453,7 +464,9 @@ async def test_gauge_counts_nodes_and_webhook_denied_pods(
 
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), match("list", PODS), EVICTION])
 async def test_every_request_renews_expired_credentials(server: Simulation, api: Any, which: Any) -> None:
-    """When any request of a `Drainer` meets expired credentials, the factory's `on_unauthorized` should renew them."""
+    """When any request of a `Drainer` gets a 401, it should call the `InformerFactory`'s `on_unauthorized` callback to
+    renew the credentials, and then finish the drain.
+    """
     server.pod(*server.nodes(1))
     expired = server.faults.add(which, faults.status_answer(401, "Unauthorized", "expired"), times=None)
 
@@ -490,7 +503,9 @@ async def test_drain_works_on_every_event_loop(server: Simulation, api: Any, cap
 
 @pytest.mark.parametrize("response_seconds", [0, 3])
 async def test_deselected_pod_stays_after_a_pdb_rejection(server: Simulation, api: Any, response_seconds: int) -> None:
-    """When a pod stops matching `pod_selector` during or after a rejection by its PDB, it should stay with its volume."""
+    """When a pod that a PDB blocks is relabelled so that it no longer matches `pod_selector`, `drain` should finish
+    without evicting the pod or waiting for its volume.
+    """
     server.budget("db", 0)
     pod = server.pod(*server.nodes(1), "db", detaches_after=1)
     server.faults.add(EVICTION, faults.Delay(response_seconds))

@@ -48,8 +48,8 @@ def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applie
 
 
 def test_pod_of_a_forgotten_drain_is_not_new() -> None:
-    """When a node's drain is restarted and a pod is gone from the new LIST, the old drain's `NodeState` should not
-    treat that pod as newly scheduled.
+    """When a restarted drain's LIST no longer contains a pod, the previous drain's record of the node (`NodeState`)
+    should still treat that pod as present from the start, and not as newly scheduled.
     """
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)
@@ -59,7 +59,9 @@ def test_pod_of_a_forgotten_drain_is_not_new() -> None:
 
 
 def test_replicas_are_swept_every_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a drain ends every minute, `ReplicaTracker` should scan for outdated records only about every ten minutes."""
+    """When a drain ends every minute, `ReplicaTracker`, which remembers recently evicted replicas, should clean up its
+    old records only about every ten minutes, and not after each drain.
+    """
     sweeps: list[float] = []
     sweep = ReplicaTracker._sweep
 

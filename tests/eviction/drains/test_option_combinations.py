@@ -33,7 +33,9 @@ async def test_strict_step_times_out_while_waiting_for_volumes(
 
 
 async def test_keep_one_ready_forgets_finished_pods_that_others_deleted(server, api):
-    """When another client deletes a pod that then finishes, the Drainer should not keep it in memory forever."""
+    """When another client deletes a pod that then reaches Succeeded, a `Drainer` with `keep_one_ready=True` should
+    eventually free its record of that pod.
+    """
     pod = server.pod(*server.nodes(1), "deleted-by-another-client", stops_after=3)
     server.delete(PODS, pod)
     server.later(2, server.edit, pod, "Succeeded")

@@ -17,7 +17,9 @@ CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
 async def test_critical_pod_does_not_wait_for_a_webhook(server: Simulation, api: Any) -> None:
-    """When a webhook holds back a pod whose PDB allows the eviction, a critical pod should not wait for that."""
+    """When a webhook denies an ordinary pod's eviction, `drain` should evict a system-critical pod immediately,
+    although such pods normally go last.
+    """
     server.budget("web", 1)
     held, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
     server.evictions.deny("later", when=lambda pod: pod["metadata"]["name"] == held)
@@ -26,7 +28,9 @@ async def test_critical_pod_does_not_wait_for_a_webhook(server: Simulation, api:
 
 
 async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulation, api: Any) -> None:
-    """When another pod's evictions keep failing, a critical pod should wait for five seconds, but not much longer."""
+    """When an ordinary pod's evictions keep getting 500s, `drain` should postpone a system-critical pod, which normally
+    goes last, by only about five seconds.
+    """
     failing, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
     server.faults.add(match("create", name=failing), INTERNAL_ERROR, times=None)
     await failing_drain(api, "n0", timeout=40)
@@ -34,7 +38,9 @@ async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulati
 
 
 async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Simulation, api: Any) -> None:
-    """When an accepted eviction never takes effect, it should evict a critical pod after ten minutes."""
+    """When an ordinary pod's eviction is accepted but the pod keeps running, `drain` should postpone a system-critical
+    pod, which normally goes last, by only ten minutes.
+    """
     server.pod(*server.nodes(1), webhook="swallows")
     dns = server.pod("n0", "dns", **CRITICAL)
     await drain_for(610, api, "n0", throttle=EvictionThrottle(3600, clock=asyncio.get_running_loop().time))
@@ -42,7 +48,9 @@ async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Si
 
 
 async def test_critical_pod_waits_out_a_long_grace_period(server: Simulation, api: Any) -> None:
-    """When a pod uses more than ten minutes of its grace period, a critical pod should keep waiting for it."""
+    """When an ordinary pod takes 650 s of its 900 s grace period to terminate, `drain` should wait all that time before
+    it evicts a system-critical pod.
+    """
     server.pod(*server.nodes(1), grace=900, stops_after=650)
     dns = server.pod("n0", "dns", **CRITICAL)
     await drain(api, "n0")

@@ -16,7 +16,9 @@ from .test_commands import INTERNAL_ERROR
 
 
 async def test_a_failed_read_stops_evictions(server: Simulation, api: Any) -> None:
-    """When the node has been uncordoned and cannot be read, no pod should be evicted until it is cordoned again."""
+    """When another client uncordons the node and GETs of the node fail, `drain` should evict no pod until it has
+    cordoned the node again.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(2, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=3))
@@ -27,7 +29,9 @@ async def test_a_failed_read_stops_evictions(server: Simulation, api: Any) -> No
 
 
 async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> None:
-    """When a step is cancelled while it reads an uncordoned node, the next step should read and cordon it."""
+    """When `Drainer.step` is cancelled during the GET of a node that someone uncordoned, the next call should repeat
+    the GET and cordon the node again.
+    """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
         await drainer.step("n0")
@@ -43,7 +47,9 @@ async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> Non
 
 
 async def test_empty_node_is_done_if_the_deadline_interrupts_a_poll(server: Simulation, api: Any) -> None:
-    """When the deadline interrupts a poll of an empty node, the node should count as drained."""
+    """When a node has no pods left and the deadline expires during a GET that checks on its volumes, `Drainer.step`
+    should report the node as drained.
+    """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
         deadline = in_seconds(5)

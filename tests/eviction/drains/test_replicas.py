@@ -59,7 +59,9 @@ async def test_replacements_are_listed_by_shared_labels(server: Simulation, api:
 
 @pytest.mark.parametrize("first", ["has finished", "is evicted"])
 async def test_unready_replica_does_not_wait(server: Simulation, api: Any, first: str) -> None:
-    """When the remaining replica is not ready, it should not wait, because it serves nothing."""
+    """When a workload's last replica is not ready, `drain` should evict it without waiting for a replacement, because
+    it serves no traffic anyway.
+    """
     nodes = server.nodes(2)
     other, last = (server.pod(node, stops_after=9) for node in nodes)
     if first == "has finished":
@@ -70,7 +72,9 @@ async def test_unready_replica_does_not_wait(server: Simulation, api: Any, first
 
 
 async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> None:
-    """When many pods were just evicted, the last ready pod should give their controllers time to replace them all."""
+    """When 21 pods were just evicted, the `Drainer` should allow busy controllers an extra 0.1 s per pod to create
+    replacements before it evicts a workload's last ready pod.
+    """
     nodes = server.nodes(2)
     for _ in range(20):
         server.pod("n0", "batch")
@@ -84,7 +88,9 @@ async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> N
 
 
 async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) -> None:
-    """When another pod is evicted while a replacement is not ready, the last ready pod should wait a minute from then."""
+    """When `drain` keeps a workload's last ready pod running until a replacement is ready, evicting an unrelated pod
+    should restart the one-minute limit on that wait.
+    """
     nodes = server.nodes(3)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])
     server.budget("db", 0)

@@ -19,14 +19,16 @@ async def test_report_names_finalizers(server: Simulation, api: Any) -> None:
 
 
 async def test_a_step_after_the_deadline_reports_untried_pods(server: Simulation, api: Any) -> None:
-    """When the deadline has passed before any eviction, the pods should be reported as not tried."""
+    """When the first `Drainer.step` call comes after the deadline, it should report the node's pod as "not tried yet"."""
     server.pod(*server.nodes(1))
     async with drainer_of(api) as drainer:
         assert (await drainer.step("n0", deadline=in_seconds(0))).blocked == {"default/web-0": "not tried yet"}
 
 
 async def test_wait_counts_from_the_original_deletion(server: Simulation, api: Any) -> None:
-    """When a pod on an unreachable node began terminating earlier, the wait should end with its grace period."""
+    """When a pod on an unreachable node was deleted 20 s before the drain began, `drain` should wait only for the rest
+    of the pod's grace period.
+    """
     server.delete(PODS, server.pod(*server.nodes(1), stops_after=None))
     server.report("n0", "Unknown")
     await asyncio.sleep(20)

@@ -23,8 +23,9 @@ from .test_commands import failing_drain
 async def test_new_pod_stays_only_if_the_eviction_can_have_caused_it(
     server: Simulation, api: Any, webhook: str, stays: bool
 ) -> None:
-    """When a new replica that tolerates the cordon appears after an eviction request, `drain` should leave it on the
-    node as a replacement only if that request was accepted or made a webhook orphan the old pod.
+    """When a new replica that tolerates the cordon appears on the node, `drain` should leave it there only if its own
+    eviction request can have caused it. That is the case if the request was accepted, or if a webhook reacted by
+    orphaning the old pod.
     """
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
@@ -32,14 +33,18 @@ async def test_new_pod_stays_only_if_the_eviction_can_have_caused_it(
 
 
 async def test_replacement_found_by_a_list_stays(server: Simulation, api: Any) -> None:
-    """When an evicted pod is gone before it was ever seen terminating, its replacement should still stay."""
+    """When an evicted pod that tolerates the cordon is recreated on the node and the watch misses all of this, `drain`
+    should still recognize the new pod as the replacement and leave it there.
+    """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     server.faults.add(match("watch"), faults.DropEvents(), times=None)
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == ("default/web-1",)
 
 
 async def test_replacement_arriving_before_the_response_stays(server: Simulation, api: Any) -> None:
-    """When a replacement lands on another drained node while the eviction's response is delayed, it should stay."""
+    """When an evicted pod's replacement tolerates the cordon and lands on another draining node before the eviction's
+    response arrives, `drain` should still recognize the replacement and leave it there.
+    """
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
         response = await server.evictions(call)
@@ -54,7 +59,9 @@ async def test_replacement_arriving_before_the_response_stays(server: Simulation
 
 
 async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, api: Any) -> None:
-    """When a person deletes a pod whose eviction a PDB has rejected, its replacement should have to leave."""
+    """When someone else deletes a PDB-blocked pod and it is recreated on the cordoned node, `drain` should require the
+    new pod's eviction. Only replacements of pods that the drain itself evicted may stay.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     server.later(2, server.delete, PODS, pod)
@@ -63,8 +70,8 @@ async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, 
 
 
 async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: Any) -> None:
-    """When a tolerating pod of another workload arrives after an eviction, it should not be mistaken for the
-    replacement.
+    """When a `web` pod is evicted and a `debug` pod that tolerates the cordon then appears on the node, `drain` should
+    evict it too, instead of leaving it as the `web` pod's replacement.
     """
     server.pod(*server.nodes(1), stops_after=5, tolerations=TOLERATES)
     server.later(1, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
@@ -83,7 +90,9 @@ async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: A
 async def test_returning_pod_stays_only_if_it_tolerates_the_cordon(
     server: Simulation, api: Any, toleration: Any, stays: bool
 ) -> None:
-    """When a pod returns to the node, it should be left there only if its toleration matches the cordon's taint."""
+    """When an evicted pod is recreated on the same node, the `Drainer` should leave the new pod there only if it
+    tolerates the `node.kubernetes.io/unschedulable:NoSchedule` taint.
+    """
     server.pod(*server.nodes(1), comes_back=True, tolerations=[toleration])
     async with drainer_of(api) as drainer:
         await drainer.step("n0")

@@ -26,7 +26,9 @@ async def test_cancellation_during_the_list_reports_nothing(server: Simulation, 
 
 
 async def test_single_node_error_has_no_summary_line(server: Simulation, api: Any) -> None:
-    """When the only node fails, the error should be that node's line alone."""
+    """When a `drain` of a single node fails, the error should be just one line, such as "n9: the node does not exist",
+    without the summary that several nodes get.
+    """
     assert str(await failing_drain(api, "n9")) == "n9: the node does not exist"
 
 
@@ -67,7 +69,9 @@ def replace_node(server: Simulation, name: str, **spec: Any) -> None:
 
 
 async def test_node_replaced_before_its_turn_is_left_alone(server: Simulation, api: Any) -> None:
-    """When a node is recreated while it waits for its turn, it should be neither cordoned nor drained."""
+    """When `drain(parallel=1)` is busy with the first node and the second is recreated under the same name, it should
+    neither cordon nor drain the new node.
+    """
     nodes = server.nodes(2)
     server.pod("n0", stops_after=5)
     server.later(2, replace_node, server, "n1")
@@ -114,7 +118,9 @@ async def test_on_cordon_error_stops_the_drain(
 
 
 async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any) -> None:
-    """When a strict drain's check for new pods fails twice, it should still find and evict a new pod."""
+    """When `drain(strict=True)` finally rechecks a drained node for new pods and the node's GET fails twice, it should
+    retry, and evict the pod that arrived in the meantime.
+    """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
     server.later(2, server.pod, "n0", "late")
@@ -127,7 +133,9 @@ async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any
 async def test_strict_drain_fails_without_the_final_check(
     server: Simulation, api: Any, limit: int | None, seconds: int
 ) -> None:
-    """When a strict drain's check for new pods keeps failing, it should fail that node within the timeout."""
+    """When `drain(strict=True)` cannot recheck a drained node for new pods because every GET fails, it should fail that
+    node as "not safe to switch off", without exceeding the timeout.
+    """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
     server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), INTERNAL_ERROR, times=None))
@@ -137,7 +145,7 @@ async def test_strict_drain_fails_without_the_final_check(
 
 
 async def test_deleted_node_passes_the_final_check(server: Simulation, api: Any) -> None:
-    """When a drained node is deleted before a strict drain ends, it should stay drained."""
+    """When a drained node is deleted while another node is still draining, `drain(strict=True)` should still succeed."""
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
     server.later(2, server.delete, NODES, "n0")
@@ -145,7 +153,7 @@ async def test_deleted_node_passes_the_final_check(server: Simulation, api: Any)
 
 
 async def test_drained_node_survives_the_timeout_of_another(server: Simulation, api: Any) -> None:
-    """When another node uses up a strict drain's timeout, it should still report the drained node as done."""
+    """When `drain(strict=True)` times out on one of two nodes, it should still report the other, empty node as done."""
     nodes = server.nodes(2)
     server.pod("n1", stops_after=None)
     assert (await failing_drain(api, nodes, strict=True)).result.nodes["n0"].done

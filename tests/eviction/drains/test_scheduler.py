@@ -21,8 +21,8 @@ def owned_by(name: str) -> list[dict[str, Any]]:
 
 
 async def test_a_pod_that_is_kept_ready_reserves_nothing(server: Simulation, api: Any) -> None:
-    """When a workload's last ready pod waits for a replacement, `drain` should give its PDB's next disruption to
-    another workload's pod on a later node.
+    """When two workloads share a PDB and `drain` is keeping the first workload's last ready pod running, the PDB's next
+    disruption should go to the second workload instead of being reserved for that pod.
     """
     nodes = server.nodes(3)
     server.budget("web", 1)
@@ -73,7 +73,9 @@ async def test_failed_migration_trigger_is_retried_quickly(server: Simulation, a
 
 
 async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) -> None:
-    """When a probe of a blocking PDB gets a 500, the next probe should still be a full interval away."""
+    """When `drain` sends an eviction every 30 s to check whether a PDB still blocks, and one gets a 500, it should
+    still wait the full 30 s before the next.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
         server.pod(node)
@@ -83,8 +85,8 @@ async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) 
 
 
 async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) -> None:
-    """When the watch misses that a PDB allows disruptions again, `drain` should evict all of the PDB's pods as soon as
-    its periodic trial eviction succeeds.
+    """When the watch misses that a PDB allows disruptions again, `drain` should find out from the one eviction that it
+    tries every 30 s, and then evict the PDB's other pods at once.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
@@ -96,7 +98,9 @@ async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) 
 
 
 async def test_irrelevant_status_change_wakes_no_node(server: Simulation, api: Any) -> None:
-    """When a PDB's status changes and it still blocks for the same reason, no node should be woken."""
+    """When a PDB's `currentHealthy` changes but the PDB still blocks for the same reason, the `Drainer` should not
+    request a reconcile through `wake`. It should request one once the reason changes.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=5, expected=9))
     server.patch(BUDGETS, "web", {"status": {"currentHealthy": 3}})
     server.pod(*server.nodes(1))
@@ -113,7 +117,9 @@ async def test_irrelevant_status_change_wakes_no_node(server: Simulation, api: A
 
 
 async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -> None:
-    """When a PDB is created, it should wake the nodes with a waiting pod that it selects, and no other."""
+    """When a PDB is created, the `Drainer` should request a reconcile (through `wake`) only for nodes that still have
+    to evict a pod matching that PDB.
+    """
     woken: list[str] = []
     for node, app in zip(server.nodes(2), ("web", "db"), strict=True):
         server.pod(node, app)
@@ -135,7 +141,9 @@ async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -
     ],
 )
 async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, spec: Any, fix: str) -> None:
-    """When more replicas would not make a PDB allow a disruption, the report should not advise adding one."""
+    """When a PDB has `maxUnavailable: 0` or `minAvailable: 100%`, the error from `drain` should advise changing that
+    field, because adding a replica would not help.
+    """
     server.pod(*server.nodes(1))
     stuck = budget("web", {"app": "web"}, allowed=0, expected=2)
     stuck["spec"] = {key: value for key, value in (stuck["spec"] | spec).items() if value is not None}
@@ -211,8 +219,8 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
 
 
 async def test_late_node_without_a_pdb_releases_the_next(server: Simulation, api: Any) -> None:
-    """When a slow read of the first node shows that no PDB covers its pods, `drain` should evict the second node's
-    PDB-protected pod as soon as that read ends.
+    """When the first of two nodes is slow to GET and turns out to have no pod under a PDB, `drain` should evict the
+    second node's PDB-protected pod as soon as it knows that the first does not need the PDB.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)

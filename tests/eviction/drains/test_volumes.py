@@ -28,7 +28,9 @@ async def test_only_the_api_servers_404_means_a_deleted_claim(server: Simulation
 
 
 async def test_volume_of_a_returned_pod_is_not_awaited(server: Simulation, api: Any) -> None:
-    """When a replacement returns with the evicted pod's claim, the drain should not wait for that volume."""
+    """When an evicted pod is recreated on the same node with the same PVC, `drain` should not wait for that volume to
+    detach.
+    """
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "disk"}}]
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES, volumes=volumes)
     server.attach("n0", "disk", 0)

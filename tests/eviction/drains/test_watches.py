@@ -25,8 +25,8 @@ UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 async def test_watched_node_is_still_read_periodically(
     server: Simulation, api: Any, watches: str, reads: list[int]
 ) -> None:
-    """When a pod terminates slowly, `drain` should GET the node every 30 s despite its watches, and already after 5 s
-    if the watches have delivered no event.
+    """When a pod terminates slowly, `drain` should GET the node every 30 s in case its watches have missed something.
+    If the watches deliver no event at all, the first such GET should come after 5 s.
     """
     server.pod(*server.nodes(1), stops_after=70)
     if watches == "silent":
@@ -55,7 +55,9 @@ async def test_polling_slows_down(server: Simulation, api: Any) -> None:
 async def test_forbidden_watch_pauses_and_unauthorized_backs_off(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, *, fault: Any, attempts: list[int], warnings: int
 ) -> None:
-    """When PDBs are forbidden, it should warn and stop asking for minutes; expired credentials should only back off."""
+    """When the LIST of PDBs keeps getting a 403, `drain` should pause after three attempts and log one warning. With a
+    401, it should keep retrying with exponential backoff and not warn.
+    """
     server.pod(*server.nodes(1), stops_after=20)
     server.faults.add(match("list", BUDGETS), fault, times=None)
     await drain(api, "n0")
@@ -74,7 +76,9 @@ async def test_no_polls_for_rejected_pods(server: Simulation, api: Any) -> None:
 
 
 async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> None:
-    """When listing PDBs takes seven seconds, the second attempt should wait long enough to start the watch."""
+    """When the LIST of PDBs takes seven seconds and the first attempt times out, `drain` should allow the second
+    attempt more time, so that the PDB watch starts.
+    """
     server.pod(*server.nodes(1), stops_after=90)
     server.faults.add(match("list", BUDGETS), faults.Delay(7), times=2)
     await drain(api, "n0")
@@ -82,7 +86,9 @@ async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> Non
 
 
 async def test_periodic_read_notices_that_an_invalid_pod_left(server: Simulation, api: Any) -> None:
-    """When no event tells that an undecodable pod has left, a read after 30 seconds should find that out."""
+    """When an undecodable pod fails a drain and the watch then misses that the pod has left the node, `Drainer.step`
+    should notice by polling after 30 s, and report the node as done.
+    """
     pod = server.pod(*server.nodes(1))
     damage(server, pod)
     server.faults.add(match("watch"), faults.DropEvents(), times=None)
@@ -111,7 +117,7 @@ async def test_many_nodes_share_one_pod_watch(
 
 
 async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:
-    """When only pods may be watched, the drain should poll, and so notice an uncordon within seconds."""
+    """When RBAC forbids watching nodes, `drain` should poll the node instead, and revert an uncordon within a second."""
     server.pod(*server.nodes(1), stops_after=9)
     server.forbid(NODES, "watch")
     server.later(2.5, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -123,7 +129,9 @@ async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, ap
 async def test_drainer_coexists_with_informers_of_the_same_objects(
     server: Simulation, api: Any, drainer_first: bool
 ) -> None:
-    """When the program watches with a Drainer's selectors, it should get its own informers, which outlive the Drainer."""
+    """When an operator asks the shared factory for pod and node informers with the same field selectors that a
+    `Drainer` uses, those informers should keep working after the `Drainer` is closed.
+    """
     server.pod(*server.nodes(1), stops_after=None)
     async with InformerFactory(api) as factory:
         drainer = Drainer(factory, wake=lambda _: None, nodes=["n0"])
