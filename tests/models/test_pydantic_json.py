@@ -161,3 +161,38 @@ async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
     stored = {"disks": {"1": {"size": 1, "zone": "a"}}}
     found = await written_back(server, spec, stored, lambda spec: spec.disks.update({key: disk(size=2)}))
     assert found == {"disks": {"1": {"size": 2, "zone": "a"}}}
+
+
+async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
+    """When a class has `defer_build=True`, it should neither drop undeclared fields nor write unset defaults."""
+
+    class Disk(pydantic.BaseModel, defer_build=True):
+        size: int
+
+    class Spec(pydantic.BaseModel, defer_build=True):
+        disks: list[Disk]
+        replicas: int = 1
+
+    async def act(site, context):
+        site.spec.disks[0].size = 2
+        await context.patch({"spec": site.spec})
+
+    class Site(pydantic.BaseModel, defer_build=True):
+        spec: Spec
+
+    site = await reconciled(server, Site, {"disks": [{"size": 1, "zone": "a"}]}, act)
+    assert site["spec"] == {"disks": [{"size": 2, "zone": "a"}]}
+
+
+@pytest.mark.parametrize("is_assigned", [True, False])
+async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
+    """When an attribute inside a default instance is assigned its own default, it should be written, and only then."""
+    tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
+    ingress = make("pydantic", "Ingress", tls=(tls, tls()))
+    spec_class = make("pydantic", "Spec", ingress=(ingress, ingress()))
+    spec = spec_class()
+    if is_assigned:
+        spec.ingress.tls.enabled = False
+    stored = {"ingress": {"tls": {"enabled": True, "port": 8443}}}
+    site = await reconciled(server, make("attrs", spec=(spec_class, REQUIRED)), stored, written_spec(spec))
+    assert site["spec"] == {"ingress": {"tls": {"enabled": not is_assigned, "port": 8443}}}

@@ -51,7 +51,10 @@ def is_dataclass(cls: object) -> bool:
 @lru_cache(1024)
 def adapter(cls: Any) -> Any:
     """Return pydantic's `TypeAdapter` for a class."""
-    return import_module("pydantic").TypeAdapter(cls)
+    type_adapter = import_module("pydantic").TypeAdapter(cls)
+    if hasattr(type_adapter, "rebuild"):  # since pydantic 2.10
+        type_adapter.rebuild(raise_errors=False)  # with `defer_build=True`, the core schema is still a placeholder
+    return type_adapter
 
 
 def walk(schema: Any) -> Iterator[Schema]:
