@@ -196,3 +196,29 @@ async def test_assignment_inside_a_default_instance_is_written(server, is_assign
     stored = {"ingress": {"tls": {"enabled": True, "port": 8443}}}
     site = await reconciled(server, make("attrs", spec=(spec_class, REQUIRED)), stored, written_spec(spec))
     assert site["spec"] == {"ingress": {"tls": {"enabled": not is_assigned, "port": 8443}}}
+
+
+@pytest.mark.parametrize("in_config", [True, False])
+async def test_unset_default_that_validation_converts_keeps_the_stored_value(server, in_config):
+    """When `validate_default=True` converts a default, it should be written only if the caller has modified it."""
+    disk = make("pydantic", "Disk", size=(int, 0))
+    options = {} if in_config else {"validate_default": True}
+
+    class Spec(pydantic.BaseModel, validate_default=in_config):
+        wait: Duration = pydantic.Field("10m", **options)
+        boot: disk = pydantic.Field({"size": 1}, **options)
+        data: disk = pydantic.Field({"size": 1}, **options)
+
+    spec = Spec()
+    spec.data.size = 2
+    stored = {"wait": "1h", "boot": {"size": 5}, "data": {"size": 5}}
+    site = await reconciled(server, make("attrs", spec=(Spec, REQUIRED)), stored, written_spec(spec))
+    assert site["spec"] == stored | {"data": {"size": 2}}
+
+
+async def test_default_that_a_validator_fills_in_is_written(server):
+    """When a validator function fills in an unset attribute, it should write the result."""
+    version = Annotated[str, pydantic.AfterValidator(lambda value: value or "v2")]
+    spec = make("pydantic", version=(version, pydantic.Field("", validate_default=True)))
+    site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"version": "v1"}, written_spec(spec()))
+    assert site["spec"] == {"version": "v2"}

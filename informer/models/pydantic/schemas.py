@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import Any, NamedTuple, TypeAlias
 
 from informer.core.problems import Path
+from informer.models.pydantic.types import OWN_TYPE
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -129,3 +130,25 @@ def classes_in(cls: type) -> Mapping[type, Sequence[PydanticField]]:
         for schema in walk(adapter(cls).core_schema)
         if schema["type"] in {"model", "dataclass"}
     }
+
+
+@lru_cache(1024)
+def default_validator(cls: Any, name: str) -> Any:
+    """Return the validator with which `validate_default=True` converts the default of a model's attribute, if any."""
+    root = adapter(cls).core_schema
+    model = next(schema for schema in walk(root) if schema["type"] == "model" and schema["cls"] is cls)
+    config = model.get("config", {})
+    field = next(field for field in fields(model, config) if field.name == name)
+    if not field.schema.get("validate_default", config.get("validate_default")):
+        return None
+    if _has_validator_function(field.schema):
+        return None  # it may fill in a value that is meant to be written, such as today's date
+    standalone = {"type": "definitions", "schema": field.schema, "definitions": root.get("definitions", [])}
+    return import_module("pydantic_core").SchemaValidator(standalone, config)
+
+
+def _has_validator_function(schema: Schema) -> bool:
+    """Return whether an attribute's value is passed to a function, other than the parser of one of our own types."""
+    if schema["type"].startswith("function-"):
+        return OWN_TYPE not in schema.get("metadata", {})
+    return "schema" in schema and _has_validator_function(schema["schema"])
