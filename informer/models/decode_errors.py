@@ -48,7 +48,7 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
         error: The exception that the decoder raised.
         raw: The JSON of the object.
         decode: The decoder. msgspec does not name the key of an invalid map value, so the decoder is called again with
-            shortened maps to find it. It is also called again to tell whether it decodes only a part of the object.
+            shortened maps to find it. It may also be called to tell whether it decodes only a part of the object.
     """
     if isinstance(error, RecursionError):
         return [Problem((), "", "nested too deeply to be decoded")]
@@ -66,17 +66,18 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
 
 
 def _paths_start_below_root(problems: Iterable[Problem], error: Exception, raw: bytes, decode: Decode) -> bool:
-    """Return whether the error stays the same if the top-level field that it seems to name is added or removed."""
+    """Return whether the error stays the same if the top-level field that it seems to name gets another value."""
     if isinstance(error, BaseExceptionGroup):
         return False  # its message only counts the errors, so it cannot be compared
     key = next((problem.path[0] for problem in problems if problem.path), None)
     if not isinstance(key, str):
         return False
     top_level = {name: msgspec.Raw(value) for name, value in fields.object_members(raw).items()}
-    if key in top_level:
-        del top_level[key]
-    else:
-        top_level[key] = msgspec.Raw(b"true")
+    if key in top_level and raw.count(msgspec.json.encode(key)) == 1:
+        return False  # no part has a field of this name
+    # Removing the field could make the copy valid, and a decoder with side effects would then act on it.
+    is_boolean = fields.value_at(raw, (key,)) in {b"true", b"false"}
+    top_level[key] = msgspec.Raw(b"[[]]" if is_boolean else b"true")
     return _fails_alike(decode, error, msgspec.json.encode(top_level))
 
 

@@ -267,3 +267,21 @@ def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
         decode(raw)
     (problem,) = problems_of(caught.value, raw, decode)
     assert (problem.path, bool(problem.no_command)) == (("domain",), only_spec)
+
+
+@pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
+def test_a_decoder_gets_no_valid_copy_of_an_invalid_object(others, expected_calls):
+    """When an optional field is invalid, it should decode again only if the path is ambiguous, and without success."""
+    model = msgspec.defstruct("Sized", [("size", int, 0)])
+    calls, decoded = [], []
+
+    def decode(raw):
+        calls.append(raw)
+        decoded.append(msgspec.json.decode(raw, type=model))
+
+    raw = json.dumps({"size": "large", **others}).encode()
+    with pytest.raises(msgspec.ValidationError) as caught:
+        decode(raw)
+    (problem,) = problems_of(caught.value, raw, decode)
+    assert not problem.no_command
+    assert (len(calls), decoded) == (expected_calls, [])
