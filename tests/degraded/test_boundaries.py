@@ -30,7 +30,9 @@ async def listed(*items, **arguments):
 
 
 async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
-    """When a `Quarantine` has `max_bytes=0`, it should still record invalid objects, but keep none of their JSON."""
+    """When a `Quarantine`, which records invalid objects, has `max_bytes=0`, it should still have an entry for each
+    invalid object, but keep none of their JSON.
+    """
     quarantine = Quarantine(max_bytes=0)
     await listed(bad("a"), quarantine=quarantine)
     assert quarantine["team-a/a"].content.raw is None
@@ -38,8 +40,8 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
 
 
 async def test_quarantine_claimed_without_counts_reports_that_all_objects_are_invalid():
-    """When `Quarantine.claim` is called without the optional counter of rejection causes, and a list has no valid
-    object, `Quarantine.failure` should still say that all objects are invalid.
+    """When every listed object is invalid, `Quarantine.failure` should say so ("all 2 objects"), even if the quarantine
+    was set up without statistics on why objects are rejected.
     """
     quarantine = Quarantine()
     quarantine.claim(WIDGETS)
@@ -69,8 +71,8 @@ async def test_list_passes_items_to_on_item_instead_of_the_page():
 
 
 def test_selects_is_undecided_unless_the_wrapped_source_decides():
-    """When `DegradedListerWatcher.selects` is asked whether an object with a given namespace and labels would be
-    watched, it should return the wrapped ListerWatcher's result, or None if that has no `selects` method.
+    """When a caller asks `DegradedListerWatcher.selects(namespace, labels)` whether the watch covers such an object, it
+    should delegate to the wrapped ListerWatcher, or return None (unknown) if that has no such method.
     """
     source = Scripted()
     wrapper = DegradedListerWatcher(source, checks=CHECKS)
@@ -81,16 +83,16 @@ def test_selects_is_undecided_unless_the_wrapped_source_decides():
 
 @pytest.mark.parametrize(("keys", "ending"), [(100, "namespace/name)"), (101, "; and 1 more")])
 async def test_warning_counts_malformed_keys_beyond_the_first_hundred(keys, ending, caplog):
-    """When `checks.known_bad` is given 101 object names that lack the required "namespace/" prefix, the warning should
-    list 100 of them and end with "and 1 more".
+    """When the denylist `checks.known_bad` is given 101 bare names instead of "namespace/name", the resulting warning
+    should list 100 of them and end with "and 1 more".
     """
     await listed(checks=[checks.known_bad({f"pool-{number}" for number in range(keys)})])
     assert caplog.messages[0].endswith(ending)
 
 
 async def test_log_lines_are_due_after_exactly_one_interval(caplog):
-    """When an object is quarantined and recovers, and does both again exactly one log interval (300 s) later, the rate
-    limit of `QuarantineLog` should let all four lines through.
+    """When an object becomes invalid and recovers, and does both again exactly 300 s later, `QuarantineLog` should log
+    all four events, because its rate limit of 300 s has just expired.
     """
     quarantine = (await listed(bad("a"))).quarantine
     log = QuarantineLog(quarantine, logging.getLogger("informer.degraded"), 300, lines=1)
@@ -115,21 +117,27 @@ async def test_fix_command_is_logged_only_if_the_whole_line_fits(caplog, monkeyp
 
 
 async def test_scan_accepts_a_finite_timeout_of_at_least_one_second():
-    """When request_timeout is one second, it should scan, and when it is infinite, it should raise ValueError."""
+    """When `scan`, the one-off search for invalid objects, is given `request_timeout=1`, it should run. An infinite
+    timeout should raise ValueError.
+    """
     assert (await scan(Scripted([widget("a")]), request_timeout=1)).checked == 1
     with pytest.raises(ValueError, match="request_timeout"):
         await scan(Scripted([]), request_timeout=math.inf)
 
 
 async def test_scan_accepts_a_model_but_not_together_with_decode():
-    """When scan is given a model, it should validate against it, and reject an additional decode function."""
+    """When `scan` is given a class as `model=`, it should report the objects that do not fit that class. Passing both
+    `model=` and `decode=` should raise TypeError.
+    """
     assert len((await scan(Scripted([widget("a")]), model=Sized)).bad) == 1
     with pytest.raises(TypeError, match="not both"):
         await scan(Scripted([]), model=Sized, decode=repr)
 
 
 async def test_scan_gives_up_if_a_page_of_one_object_is_too_large():
-    """When even a page of one object is too large, it should raise that error instead of retrying forever."""
+    """When LIST responses exceed the client's size limit even with `limit=1`, `scan` should raise AnswerTooLargeError
+    instead of retrying forever.
+    """
     source = Scripted(*[AnswerTooLargeError("too large", reason="AnswerTooLarge")] * 10)
     with pytest.raises(AnswerTooLargeError):
         await scan(source)
@@ -147,8 +155,8 @@ async def test_scan_gives_up_if_a_page_of_one_object_is_too_large():
     ids=["check", "model", "decode raises", "decode returns None"],
 )
 def test_validator_counts_each_rejection(rejecting):
-    """When a check or a decoder rejects two objects, `Validator.refusals` should count both under one cause, so that
-    the most frequent cause can be reported.
+    """When two objects fail validation for the same reason, `Validator.refusals`, which counts failures by reason,
+    should have one entry with a count of 2.
     """
     validator = Validator(rejecting.get("checks", ()), rejecting.get("decode"))
     for name in "ab":
@@ -158,8 +166,8 @@ def test_validator_counts_each_rejection(rejecting):
 
 @pytest.mark.parametrize("path", ["spec.drainTimeout", "spec[*]"])
 def test_valid_object_is_checked_in_a_single_pass(path, monkeypatch):
-    """When an object passes the combined check that `Validator` compiles from all field checks, `Validator` should not
-    also call each field check individually.
+    """When an object is valid, `Validator` should accept it on its fast path, which checks all fields together, without
+    calling each field's check separately.
     """
     calls = []
     monkeypatch.setattr(checks.FieldCheck, "__call__", lambda *arguments: calls.append(arguments) or [])
@@ -168,7 +176,9 @@ def test_valid_object_is_checked_in_a_single_pass(path, monkeypatch):
 
 
 async def test_field_whose_name_needs_escaping_is_checked():
-    """When a field's name contains a double quote, it should still check that field."""
+    """When a check such as `checks.duration` targets a field whose name contains a double quote, an invalid value in
+    that field should still quarantine the object.
+    """
     wrapper = await listed(widget("a", spec={'a"b': "1"}), checks=[checks.duration(r'spec["a\"b"]')])
     assert list(wrapper.quarantine) == ["team-a/a"]
 
@@ -194,7 +204,9 @@ def test_error_about_a_non_function_gives_an_example_for_its_argument(arguments,
 
 
 async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(caplog):
-    """When a check's field path has a typo, so that every object passes, it should warn with the likely spelling."""
+    """When a check targets the misspelled field `spec.drainTimout`, and so rejects nothing, `DegradedListerWatcher`
+    should log a warning that points to the existing field `drainTimeout`.
+    """
     await listed(widget("a", spec={"drainTimeout": "1"}), checks=[checks.duration("spec.drainTimout")])
     (message,) = caplog.messages
     assert message.endswith("there is 'drainTimeout'")
@@ -204,7 +216,9 @@ async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(ca
     ("error", "cause"), [(asyncio.CancelledError, "were cancelled from outside"), (RuntimeError, "have failed")]
 )
 async def test_stopped_reminder_task_is_reported_with_its_cause(error, cause):
-    """When the task that repeats the log lines of invalid objects ends, it should say whether it was cancelled or failed."""
+    """When the background task that periodically logs invalid objects dies, `Quarantine.failure` should say whether the
+    task was cancelled or raised an exception.
+    """
 
     class Interrupted(Quarantine):
         async def remind(self):

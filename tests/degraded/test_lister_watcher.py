@@ -53,7 +53,9 @@ class Changes(list[tuple[str, str]]):
 
 
 async def test_list_quarantines_only_the_invalid_object():
-    """When one object of a page is invalid, it should quarantine that object, and pass the others on unchanged."""
+    """When one object of a LIST page is invalid, `DegradedListerWatcher` should quarantine it (record it and return a
+    placeholder instead), and return the other objects unchanged.
+    """
     good = [widget("a", spec={"drainTimeout": "10m"}), widget("c", spec={"drainTimeout": None})]
     source = degraded([good[0], bad("b", "92"), good[1]])
     page = await source.list(FIRST)
@@ -70,7 +72,9 @@ async def test_list_quarantines_only_the_invalid_object():
 
 @pytest.mark.parametrize("spec", ['{"drainTimeout":"1m","other":NaN}', '{"drainTimeout":"1m"', ""])
 async def test_object_with_malformed_json_is_quarantined(spec):
-    """When a custom source yields an object whose bytes are not JSON, it should quarantine that object."""
+    """When the wrapped ListerWatcher yields an object with malformed JSON, `DegradedListerWatcher` should quarantine
+    only that object.
+    """
     raw = b'{"metadata":{"name":"b","namespace":"team-a"},"spec":%b}' % spec.encode()
     broken = Item("team-a/b", "u", "1", {}, KubeObject(raw, "b", "team-a", "u", "1"))
     source = degraded([widget("a"), broken, widget("c")], events=[broken])
@@ -79,7 +83,9 @@ async def test_object_with_malformed_json_is_quarantined(spec):
 
 
 async def test_page_keeps_its_version_and_continue_token():
-    """When a page is validated, it should keep its resource version, continue token and count of unidentifiable items."""
+    """When `DegradedListerWatcher` validates a LIST page, it should preserve the page's resource version, continue
+    token and count of items without a readable name.
+    """
     page = await degraded(Page([widget("a")], "77", "more", 3)).list(FIRST)
     assert (page.resource_version, page.continue_token, page.unidentifiable) == ("77", "more", 3)
 
@@ -156,7 +162,9 @@ async def test_exception_quarantines_only_that_object(role, error):
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
 async def test_error_unrelated_to_the_object_propagates(role, error):
-    """When a check or `decode` raises an error such as MemoryError, it should propagate it and quarantine nothing."""
+    """When a validation check or the `decode` function raises an error that is not the object's fault, such as
+    MemoryError, `DegradedListerWatcher` should re-raise it and quarantine nothing.
+    """
 
     def judge(obj: KubeObject) -> list[Problem]:
         raise error
@@ -203,7 +211,9 @@ async def _generator(obj: KubeObject):
     "function", [_coroutine_function, functools.partial(_coroutine_function), _Callable(), _generator, 7]
 )
 def test_coroutine_functions_are_rejected(function):
-    """When a check or `decode` is not a synchronous function, it should raise TypeError."""
+    """When `DegradedListerWatcher` is given an async function or a non-function in `checks` or as `decode`, it should
+    raise TypeError.
+    """
     with pytest.raises(TypeError, match=r"must be a (synchronous )?function"):
         DegradedListerWatcher(Scripted(), decode=function)
     with pytest.raises(TypeError, match=r"must be a (synchronous )?function"):
@@ -235,7 +245,9 @@ def test_a_quarantine_belongs_to_one_wrapper():
 
 
 async def test_every_list_validates_a_quarantined_object():
-    """When a list has a quarantined object, it should be validated again, whether or not it has changed."""
+    """When a relist returns an object that is already quarantined as invalid, `DegradedListerWatcher` should validate
+    it again, even if it has not changed.
+    """
     looks: list[str] = []
 
     def decode(obj: KubeObject) -> None:
@@ -270,8 +282,8 @@ async def test_every_list_validates_a_quarantined_object():
 
 
 async def test_repaired_bytes_under_the_same_version_recover():
-    """When an object's content changes but its version does not, as after a webhook is fixed, it should validate it
-    again.
+    """When a quarantined object is relisted with valid content but the same resource version, as after a conversion
+    webhook is fixed, the object should leave the quarantine.
     """
     changed = widget("b", "5", {"drainTimeout": "1m"})
     source = degraded([bad("b", "5")], [changed])
@@ -282,8 +294,8 @@ async def test_repaired_bytes_under_the_same_version_recover():
 
 
 async def test_watch_validates_each_event_separately():
-    """When a watched object becomes invalid and then valid again, `DegradedListerWatcher` should replace the invalid
-    states with `Withheld` events, and pass all other events on unchanged.
+    """When a watched object becomes invalid and then valid again, `DegradedListerWatcher` should yield a placeholder
+    (`Withheld`) for each invalid version, and all other events unchanged.
     """
     events = [
         widget("x", "2"),
@@ -305,7 +317,9 @@ async def test_watch_validates_each_event_separately():
 
 
 async def test_edits_of_an_invalid_object_cause_no_request():
-    """When an invalid object is edited sixty times, it should send no extra request, and notify subscribers once."""
+    """When sixty watch events change only an annotation of an invalid object, `DegradedListerWatcher` should send no
+    extra API request, and call `Quarantine.subscribe` callbacks only once.
+    """
     source = degraded(events=[bad("x", str(i), annotations={"n": str(i)}) for i in range(60)])
     changes = record_transitions(source.quarantine)
     found = await receive(source)
@@ -324,8 +338,8 @@ async def test_edits_of_an_invalid_object_cause_no_request():
     ],
 )
 async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after):
-    """When a quarantined object's finalizers or deletion timestamp change, it should notify subscribers, but not for
-    labels.
+    """When a quarantined object's finalizers or deletionTimestamp change, `Quarantine.subscribe` callbacks should be
+    called. A change of labels alone should not call them.
     """
     source = degraded(
         events=[bad("x", "1", **before), bad("x", "2", **after), bad("x", "3", labels={"a": "b"}, **after)]
@@ -337,7 +351,9 @@ async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after)
 
 
 async def test_deletion_is_not_validated_and_clears_the_entry():
-    """When an invalid object is deleted, it should pass the event on, and clear the quarantine entry."""
+    """When a DELETED event arrives for an invalid object, `DegradedListerWatcher` should yield the event unchanged, and
+    remove the object from the quarantine.
+    """
     gone = bad("x", "3").object
     source = degraded(events=[bad("x", "2"), Deleted("team-a/x", "u-x", "3", gone)])
     changes = record_transitions(source.quarantine)
@@ -348,7 +364,9 @@ async def test_deletion_is_not_validated_and_clears_the_entry():
 
 
 async def test_last_state_that_does_not_decode_is_none():
-    """When the final state of a deleted object cannot be decoded, it should pass the deletion on without that state."""
+    """When `decode` fails on the object in a DELETED event, `DegradedListerWatcher` should still yield the deletion,
+    with None in place of the object.
+    """
 
     def decode(obj: KubeObject) -> str:
         return str(obj["spec"]["tier"])
@@ -395,8 +413,8 @@ async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
 
 
 async def test_object_withheld_by_the_source_is_quarantined():
-    """When the wrapped ListerWatcher itself reports an object as invalid (`Withheld`), `DegradedListerWatcher` should
-    record the object in its own quarantine, and pass on its own entry.
+    """When the wrapped ListerWatcher has already marked an object as invalid, for example for invalid UTF-8,
+    `DegradedListerWatcher` should quarantine it like an object that failed its own checks.
     """
     below = DegradedListerWatcher(Scripted([bad("x")]), checks=[DURATION])
     (withheld,) = (await below.list(FIRST)).items
@@ -411,7 +429,9 @@ async def test_object_withheld_by_the_source_is_quarantined():
 
 
 async def test_relist_clears_the_entries_of_missing_objects():
-    """When a complete list lacks a quarantined object, it should clear that entry as deleted."""
+    """When a quarantined object is missing from a relist, `DegradedListerWatcher` should remove it from the quarantine
+    and report it as deleted.
+    """
     source = degraded([bad("k"), bad("m")], [bad("m"), widget("n")])
     changes = record_transitions(source.quarantine)
     await source.list(FIRST)
@@ -425,7 +445,9 @@ def pages(*parts: object) -> list[Page]:
 
 
 async def test_only_the_last_page_completes_a_list():
-    """When a list has several pages, it should clear the entries of missing objects only after the last page."""
+    """When a quarantined object is missing from a paginated relist, the object should stay in the quarantine until the
+    last page has arrived.
+    """
     source = degraded([bad("k"), bad("m"), bad("z")], *pages([bad("k")], [widget("a")], [bad("m")]))
     await source.list(FIRST)
     for token, left in (("", {"k", "m", "z"}), ("t1", {"k", "m", "z"}), ("t2", {"k", "m"})):
@@ -445,7 +467,9 @@ async def test_probe_of_one_item_clears_nothing():
 
 
 async def test_failed_relist_clears_no_entry():
-    """When a list fails halfway, it should clear no entry, and not count its pages towards the next list."""
+    """When a paginated relist fails halfway, no object should leave the quarantine. If the next complete LIST lacks a
+    quarantined object, that object should be removed even though the failed LIST contained it.
+    """
     source = degraded(
         [bad("k"), bad("m"), bad("z")],
         *pages([bad("k")], ApiError("x", status=410))[:1],
@@ -463,7 +487,9 @@ async def test_failed_relist_clears_no_entry():
 
 
 async def test_retried_page_still_completes_the_list():
-    """When the last page is retried after an error, it should still clear the entries of missing objects."""
+    """When the last page of a relist fails and is retried successfully, quarantined objects that were on none of the
+    pages should still be removed from the quarantine.
+    """
     first, second = pages([bad("k")], [bad("m")])
     source = degraded([bad("k"), bad("m"), bad("z")], first, OSError("reset"), second)
     await source.list(FIRST)
@@ -485,7 +511,9 @@ async def test_page_of_an_unknown_list_clears_nothing():
 
 
 async def test_two_consumers_listing_at_a_time_do_not_mix():
-    """When two paginated lists overlap, it should track the objects of each list separately."""
+    """When two paginated LISTs overlap in time, `DegradedListerWatcher` should work out separately for each LIST which
+    quarantined objects no longer exist.
+    """
     answers = [Page([bad("k")], "1", "A1"), Page([bad("m")], "1", "B1"), Page([bad("m")], "1", ""), Page([], "2", "")]
     source = degraded([bad("k"), bad("m"), bad("z")], *answers, [])
     await source.list(FIRST)
@@ -500,7 +528,9 @@ async def test_two_consumers_listing_at_a_time_do_not_mix():
 
 
 async def test_older_list_keeps_an_entry_from_a_newer_watch():
-    """When a watch quarantines an object during a LIST, it should not clear that entry at the end of the LIST."""
+    """When a watch delivers a new invalid object while an older paginated LIST is in progress, the object should stay
+    quarantined even though that LIST does not contain it.
+    """
     source = degraded(*pages([], []), events=[bad("new", "101")])
     await source.list(FIRST)
     await receive(source)
@@ -509,7 +539,9 @@ async def test_older_list_keeps_an_entry_from_a_newer_watch():
 
 
 async def test_remembered_lists_are_bounded():
-    """When a hundred lists are abandoned, it should remember the progress of only sixteen."""
+    """When 100 paginated LISTs are abandoned after their first page, `DegradedListerWatcher` should keep state for only
+    16 of them, so that it does not leak memory.
+    """
     source = degraded(*(Page([bad("k")], "1", f"t{i}") for i in range(100)))
     for _ in range(100):
         await source.list(FIRST)
@@ -517,7 +549,9 @@ async def test_remembered_lists_are_bounded():
 
 
 async def test_streaming_list_clears_entries_at_its_final_bookmark():
-    """When a streaming list reaches its final bookmark, it should clear the entries of missing objects."""
+    """When a streaming list (WatchList) reaches its initial-events-end bookmark, quarantined objects that it did not
+    contain should be removed from the quarantine as deleted.
+    """
     events = [
         bad("m", "5"),
         Bookmark("6"),
@@ -534,7 +568,9 @@ async def test_streaming_list_clears_entries_at_its_final_bookmark():
 
 
 async def test_unfinished_streaming_list_clears_nothing():
-    """When a streaming list fails before its final bookmark, it should clear no entry."""
+    """When a streaming list (WatchList) fails before its initial-events-end bookmark, quarantined objects that it has
+    not yet sent should stay in the quarantine.
+    """
     source = degraded([bad("k")], events=[widget("a"), Bookmark("6"), OSError("reset")])
     await source.list(FIRST)
     with pytest.raises(OSError, match="reset"):
@@ -543,7 +579,9 @@ async def test_unfinished_streaming_list_clears_nothing():
 
 
 async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
-    """When an ordinary watch receives an initial-events-end bookmark, it should clear no entry."""
+    """When an ordinary watch receives a stray initial-events-end bookmark, `DegradedListerWatcher` should not mistake
+    it for the end of a list and drop objects from the quarantine.
+    """
     source = degraded([bad("k")], events=[Bookmark("7", initial_events_end=True)])
     await source.list(FIRST)
     await receive(source)
@@ -561,7 +599,9 @@ async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
     ],
 )
 async def test_server_error_quarantines_nothing(error):
-    """When a list or watch fails, it should raise that error without retrying, and quarantine nothing."""
+    """When a LIST or WATCH request fails, `DegradedListerWatcher` should raise the error without retrying, and
+    quarantine nothing.
+    """
     source = degraded(error, events=[error])
     with pytest.raises(type(error)):
         await source.list(FIRST)
@@ -572,7 +612,9 @@ async def test_server_error_quarantines_nothing(error):
 
 
 async def test_max_entries_fails_only_a_complete_list():
-    """When more than `max_entries` objects are invalid, it should fail the list at its last page, but not fail a watch."""
+    """When more objects are invalid than the quarantine's `max_entries` allows, a LIST should raise
+    TooManyBadObjectsError at its last page. A watch should continue, and only set `Quarantine.failure`.
+    """
     quarantine = Quarantine(max_entries=1)
     source = degraded(
         *pages([bad("a"), bad("b")], []),
@@ -630,7 +672,9 @@ async def test_slow_page_yields_to_the_event_loop(monkeypatch):
 
 
 async def test_leaving_the_watch_leaves_nothing_behind():
-    """When the caller leaves the watch's block, it should end the stream and its background task."""
+    """When the caller exits the `async with` block of `DegradedListerWatcher.watch`, the event iterator should end, and
+    no background task should remain.
+    """
 
     async def endless():
         n = 0
@@ -672,7 +716,9 @@ async def test_error_in_the_watch_block_propagates():
 
 
 async def test_fix_command_readmits_the_object_without_a_relist():
-    """When the fix command is run with correct values, it should readmit the object through the running watch."""
+    """When the `kubectl patch` suggested for an invalid object is applied with valid values, the open watch should
+    deliver the repaired object and release it from the quarantine, without a relist.
+    """
     fake = FakeListerWatcher(WIDGETS)
     fake.create(
         "a", {"limits": {"example.test/gpu": "two"}, "groups": [{"wait": "1m"}, {"wait": 0}], "drainTimeout": "1"}
@@ -697,7 +743,9 @@ async def test_fix_command_readmits_the_object_without_a_relist():
 
 
 async def test_nothing_of_a_secret_leaks(caplog):
-    """When a Secret is invalid, it should keep its values out of logs, reprs, exceptions and commands."""
+    """When a Secret fails validation, its values should appear in no log record, repr, exception or suggested kubectl
+    command.
+    """
     planted = "cGxhbnRlZA=="
     secrets = Resource.parse("secrets.v1")
 
@@ -756,11 +804,15 @@ class _Other:
 
 
 async def test_unknown_events_pass():
-    """When a custom source yields an event of an unknown type, it should pass it on unchanged."""
+    """When the wrapped ListerWatcher yields an event of an unknown class, `DegradedListerWatcher` should yield it
+    unchanged.
+    """
     event = _Other("5")
     assert await receive(degraded(events=[event])) == [event]
 
 
 def test_transitions_convert_to_lowercase_strings():
-    """When a Transition is converted to a string, it should be its name in lower case."""
+    """When `str` is called on a `Transition`, the enum of what can happen to a quarantined object, it should return the
+    lowercase name, such as "recovered".
+    """
     assert [str(t) for t in Transition] == ["added", "changed", "recovered", "deleted"]
