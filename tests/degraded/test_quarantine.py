@@ -60,13 +60,17 @@ async def open_watch(quarantine: Quarantine, seconds: float, items: object = ())
     ],
 )
 def test_invalid_limits_are_rejected(options):
-    """When a limit is out of range, it should raise ValueError with the argument's name."""
+    """When `Quarantine` is given an out-of-range argument, such as `max_entries=-1`, it should raise a ValueError that
+    names the argument.
+    """
     with pytest.raises(ValueError, match=next(iter(options))):
         Quarantine(**options)
 
 
 async def test_quarantine_is_a_read_only_mapping():
-    """When a quarantine is used as a mapping, it should support lookups but no assignment."""
+    """When a `Quarantine` is used like a dict of invalid objects by namespace/name, it should support `in`, `get` and
+    iteration, but not assignment.
+    """
     quarantine = claimed()
     assert not quarantine
     assert quarantine is not None
@@ -79,7 +83,9 @@ async def test_quarantine_is_a_read_only_mapping():
 
 
 async def test_entries_can_be_cleared_during_iteration():
-    """When entries are cleared during an iteration, it should continue over a snapshot."""
+    """When entries are removed from a `Quarantine` inside a loop over its `items()` or `values()`, the loop should
+    still visit every entry, instead of failing as it would for a dict.
+    """
     quarantine = claimed()
     for name in "abc":
         quarantine.record(bad(name), [PROBLEM])
@@ -95,8 +101,8 @@ async def test_entries_can_be_cleared_during_iteration():
 
 
 async def test_dates_are_aware_and_injectable():
-    """When a quarantined object is seen again, `Quarantine` should advance its `last_seen` and keep its `first_seen`.
-    The timestamps come from the `now` argument, and are in UTC by default.
+    """When an invalid object is received again, its quarantine entry should keep `first_seen` and advance `last_seen`.
+    The clock can be replaced with `Quarantine(now=...)`, and is UTC by default.
     """
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
@@ -112,7 +118,9 @@ async def test_dates_are_aware_and_injectable():
 
 
 async def test_failing_subscriber_does_not_affect_the_others(caplog):
-    """When one subscriber raises an error, it should still notify the others of every change."""
+    """When one callback registered with `Quarantine.subscribe` raises an exception, the other callbacks should still
+    receive every change.
+    """
     quarantine = claimed()
     heard: list[str] = []
 
@@ -151,7 +159,9 @@ def test_async_subscriber_is_rejected():
 
 
 async def test_max_bytes_drops_the_oldest_json_first():
-    """When the entries exceed `max_bytes`, it should drop the oldest JSON first, and that of terminating objects last."""
+    """When the stored JSON of invalid objects exceeds `max_bytes`, `Quarantine` should discard the oldest object's JSON
+    first, but keep the JSON of terminating objects for as long as possible.
+    """
     quarantine = claimed(max_bytes=3 * 250)
 
     def sized(name: str, metadata: dict[str, object]) -> Item[KubeObject]:
@@ -195,7 +205,9 @@ async def test_cleared_entry_frees_its_share_of_max_bytes():
 
 
 async def test_first_log_line_has_the_object_field_and_fix(caplog):
-    """When an object is quarantined, it should log its name, the field, the value, the reason and the fix command."""
+    """When an object is first found invalid, `Quarantine` should log one line with the object's name, the field, its
+    value, the reason, and a kubectl command to repair it.
+    """
     quarantine = Quarantine()
     await open_watch(quarantine, 1, [bad("b", "92")])
     (record,) = caplog.records
@@ -211,7 +223,7 @@ async def test_first_log_line_has_the_object_field_and_fix(caplog):
 
 
 async def test_logger_name_is_a_parameter(caplog):
-    """When a logger's name is given, it should log to that logger."""
+    """When a `Quarantine` is created with `logger="mine"`, it should log invalid objects to the logger of that name."""
     await open_watch(Quarantine(logger="mine"), 1, [bad("b")])
     assert [record.name for record in caplog.records] == ["mine"]
 
@@ -280,7 +292,9 @@ async def test_reminders_are_independent_of_watch_restarts(caplog):
 
 
 async def test_starting_to_terminate_is_logged_at_once(caplog):
-    """When a quarantined object starts terminating, it should log that at once, and only once."""
+    """When an object that was already logged as invalid gets a deletionTimestamp, `Quarantine` should immediately log
+    one more line, saying that it is terminating.
+    """
     quarantine = Quarantine()
     await open_watch(quarantine, 1, [bad("b"), bad("b", "2"), bad("b", "3", **DYING), bad("b", "4", **DYING)])
     assert ["terminating" in line for line in lines(caplog)] == [False, True]
@@ -321,7 +335,9 @@ async def test_lists_remind_where_no_watch_can_be_opened(caplog):
 
 
 async def test_no_reminder_is_logged_during_an_outage(caplog):
-    """When an object is fixed during an outage of an hour, it should log no reminder that the object is still invalid."""
+    """When the API server is unreachable for an hour, `Quarantine` should not log its periodic reminder that an object
+    is still invalid, because the object may have been fixed meanwhile.
+    """
     outage = [OSError("away")] * 60
     source = DegradedListerWatcher(
         Scripted([bad("b")], *outage, [widget("b")]), checks=[checks.duration("spec.drainTimeout")]
@@ -356,7 +372,9 @@ async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(c
 
 
 async def test_list_logs_a_hundred_objects_with_terminating_ones_first(caplog):
-    """When a thousand objects are invalid, it should log a hundred, terminating ones first, and then the total."""
+    """When a LIST has 1,000 invalid objects, `Quarantine` should log only 100 of them, terminating objects first, and
+    then one line with the total.
+    """
     items = [bad(f"w{n:03}") for n in range(990)] + [bad(f"dying{n}", **DYING) for n in range(10)]
     source = DegradedListerWatcher(Scripted(items, items), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
@@ -370,7 +388,9 @@ async def test_list_logs_a_hundred_objects_with_terminating_ones_first(caplog):
 
 
 async def test_every_object_is_eventually_logged_within_the_rate_limit(caplog):
-    """When 250 objects are invalid, it should eventually log each of them, with at most 100 lines per interval."""
+    """When 250 objects are invalid, `Quarantine` should eventually log each of them, while writing at most 100 lines in
+    any `remind_every` seconds.
+    """
     quarantine = Quarantine(remind_every=100.0)
     times = _times(caplog)
     await open_watch(quarantine, 400, [bad(f"w{n:03}") for n in range(250)])
@@ -428,8 +448,8 @@ BAD, GOOD, GONE = bad("b"), widget("b"), Deleted("team-a/b", "u-b", "9", None)
     ],
 )  # fmt: skip
 async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at_once, later):
-    """When an object is repeatedly fixed, broken or deleted, it should end with a log line that matches its final
-    state.
+    """When an object changes between invalid, valid and deleted so fast that log lines are rate-limited, the last line
+    logged about the object should eventually match its final state.
     """
     quarantine = Quarantine()
     watch = asyncio.create_task(open_watch(quarantine, 500, changes))
@@ -482,7 +502,9 @@ async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then,
 
 
 async def test_flapping_object_logs_one_pair_of_lines_per_interval(caplog):
-    """When an object keeps flapping, it should log one recovery and one quarantine in each interval."""
+    """When an object flips between valid and invalid twice a second, `Quarantine` should log only two lines every five
+    minutes: that the object recovered, and that it is invalid again.
+    """
 
     async def flapping():
         for n in range(1200):
@@ -527,7 +549,9 @@ async def test_log_lines_are_short_single_and_printable(caplog):
 
 
 async def test_without_a_path_the_line_has_no_command(caplog):
-    """When the decoder does not name the invalid field, it should log why there is no fix command."""
+    """When the `decode` function rejects an object without saying which field is wrong, the log line should explain why
+    it suggests no `kubectl patch` command.
+    """
     source = DegradedListerWatcher(Scripted([widget("b")]), decode=lambda obj: obj["spec"]["missing"])
     await source.list(ListOptions())
     (line,) = lines(caplog)
@@ -536,7 +560,7 @@ async def test_without_a_path_the_line_has_no_command(caplog):
 
 
 async def test_failed_list_still_logs_its_invalid_objects(caplog):
-    """When a list fails halfway, it should still log the invalid objects of its earlier pages."""
+    """When a paginated LIST fails on its second page, the invalid objects of the first page should still be logged."""
     from informer.listerwatcher.protocol import Page
 
     source = DegradedListerWatcher(
@@ -549,7 +573,9 @@ async def test_failed_list_still_logs_its_invalid_objects(caplog):
 
 
 def test_resource_without_kind_is_named_by_its_plural(caplog):
-    """When a Resource has no kind, it should log the resource's full name instead."""
+    """When an invalid object's `Resource` was declared without a kind, the log line should use the resource's name,
+    such as "widgets.v1.example.test", in place of the kind.
+    """
 
     async def main() -> None:
         source = DegradedListerWatcher(

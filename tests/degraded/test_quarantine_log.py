@@ -167,7 +167,9 @@ def test_summary_only_while_there_are_more_objects_than_lines():
 
 
 def test_flapping_does_not_grow_the_log_state():
-    """When an object flaps 10,000 times, it should log three lines, and keep only one record of the object."""
+    """When an object flips between valid and invalid 10,000 times within a minute, `QuarantineLog` should write only
+    three lines, and keep only one record of the object in memory.
+    """
     rig = Rig()
     for _ in range(10_000):
         rig.add("a")

@@ -14,7 +14,9 @@ EXPIRED = ApiError("too old", status=410, reason="Expired")
 
 
 async def test_scan_validates_every_page_without_logging(caplog):
-    """When invalid objects are on several pages, it should report them all, and log nothing."""
+    """When `scan`, the one-off search for invalid objects, finds some on several LIST pages, it should return them all
+    in its report, and log nothing.
+    """
     source = Scripted(Page([widget("a"), bad("b")], "1", "t1", 1), Page([bad("c")], "1", "", 2))
     report = await scan(source, checks=iter(CHECKS))
     assert (report.checked, [entry.key for entry in report.bad], report.unidentifiable) == (
@@ -40,7 +42,9 @@ async def test_scan_of_no_objects_gives_an_empty_report():
 
 @pytest.mark.parametrize("error", [EXPIRED, ApiError("Too large resource version: 2, current: 1", status=504)])
 async def test_rejected_continue_token_restarts_the_scan(error):
-    """When a continue token is rejected, it should restart, finally without pagination, and count no object twice."""
+    """When the server rejects a continue token, `scan` should restart the LIST, and after a second rejection list
+    without pagination. The report should count only the objects of the last attempt.
+    """
     source = Scripted(
         Page([bad("gone")], "1", "t1"), error, Page([bad("b")], "2", "t1"), error, [bad("b"), widget("c")]
     )
@@ -57,7 +61,7 @@ async def test_rejected_continue_token_restarts_the_scan(error):
 
 @pytest.mark.parametrize("error", [ApiError("no", status=403), OSError("reset")])
 async def test_server_error_is_raised(error):
-    """When the list fails, it should raise that error."""
+    """When its LIST fails with 403 or a connection error, `scan` should raise that error."""
     with pytest.raises(type(error)):
         await scan(Scripted(error), checks=CHECKS)
 
@@ -76,13 +80,17 @@ async def test_oversized_page_is_retried_with_a_smaller_limit():
 
 
 async def test_expired_without_pages_is_raised():
-    """When even the unpaginated list gets 410, it should raise that error."""
+    """When `scan` has fallen back to an unpaginated LIST after two 410s and gets 410 again, it should raise the
+    ApiError.
+    """
     with pytest.raises(ApiError, match="410"):
         await scan(Scripted(EXPIRED, EXPIRED, EXPIRED), checks=CHECKS)
 
 
 async def test_degraded_source_is_rejected():
-    """When the source is a DegradedListerWatcher, it should raise TypeError."""
+    """When `scan` is given a `DegradedListerWatcher`, which already validates objects itself, it should raise
+    TypeError.
+    """
     with pytest.raises(TypeError, match="pass all checks to a single one"):
         await scan(DegradedListerWatcher(Scripted([]), checks=CHECKS), checks=CHECKS)
 
@@ -97,7 +105,9 @@ async def test_scan_lists_in_pages_of_500():
 
 
 async def test_repeated_pages_fall_back_to_an_unpaginated_list():
-    """When the server repeats a page, it should finally list without pagination, and fail if that repeats too."""
+    """When the server keeps returning the same page and continue token, `scan` should fall back to an unpaginated LIST.
+    If the server still repeats the page, `scan` should raise ApiError.
+    """
     page = Page([widget("a")], "1", "t1")
     assert (await scan(Scripted(*[page] * 4, [widget("a"), widget("b")]))).checked == 2
     with pytest.raises(ApiError, match="repeats itself"):

@@ -39,7 +39,9 @@ def paths(*judges: object, **options: object) -> list[str]:
 
 
 def test_decoder_adds_what_the_checks_have_not_named():
-    """When the checks and the decoder both find invalid fields, it should report each field once."""
+    """When a check rejects one field, and the `decode` function rejects that field and another, `Validator` should
+    report both fields, each once.
+    """
     assert paths(checks.duration("spec.drainTimeout"), decode=decode) == ["spec.drainTimeout", "spec.size"]
     assert paths(checks.duration("spec.drainTimeout"), checks.quantity("spec.size"), decode=decode) == [
         "spec.drainTimeout",
@@ -57,12 +59,12 @@ def test_decoder_problem_inside_a_reported_field_is_dropped():
 
 
 def test_same_problem_twice_is_named_once():
-    """When two checks report the same problem, it should keep one."""
+    """When two checks reject the same field for the same reason, `Validator` should report the field once."""
     assert paths(checks.duration("spec.drainTimeout"), checks.duration("spec.drainTimeout")) == ["spec.drainTimeout"]
 
 
 def test_valid_object_is_returned_uncopied_without_decode():
-    """When an object is valid and there is no decoder, it should return that same object."""
+    """When `Validator` has no `decode` function and an object is valid, it should return the object itself, not a copy."""
     good = KubeObject.parse(b'{"metadata":{"name":"a"}}')
     value, problems = Validator([checks.duration("spec.drainTimeout")], None)(good)
     assert value is good
@@ -71,7 +73,9 @@ def test_valid_object_is_returned_uncopied_without_decode():
 
 @pytest.mark.parametrize("answer", [None, 7, ["text"], [None], "text"])
 def test_wrong_result_of_a_check_quarantines_the_object(answer):
-    """When a check returns something other than problems, it should treat the object as invalid, and name the check."""
+    """When a custom check returns a value such as None or a string instead of a list of `Problem`s, `Validator` should
+    report the object as invalid, with a reason that names the check.
+    """
     (problem,) = Validator([lambda obj: answer], None)(BAD)[1]
     assert problem.path == ()
     assert "test_wrong_result_of_a_check_quarantines_the_object" in problem.reason
@@ -79,7 +83,9 @@ def test_wrong_result_of_a_check_quarantines_the_object(answer):
 
 @pytest.mark.parametrize("path", ["spec.size", ("spec", None), ("spec", 1.5), (b"spec",), ("spec", ["size"])], ids=repr)
 async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a check reports a malformed field path, it should quarantine the object with a hint, and log it as usual."""
+    """When a custom check gives a `Problem` a malformed path, such as "spec.size" instead of ("spec", "size"), the
+    object should be quarantined, and the log should show how to write the path.
+    """
     source = DegradedListerWatcher(Scripted([bad("a")]), checks=[lambda _: [Problem(path, "1", "odd")]])
     await source.list(ListOptions())
     (entry,) = source.quarantine.values()
@@ -89,8 +95,8 @@ async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog:
 
 @pytest.mark.parametrize("error", [ValueError, TypeError, LookupError, StopIteration, ZeroDivisionError])
 async def test_failing_rule_quarantines_only_that_object(error: type[Exception]) -> None:
-    """When a field's rule raises an error, it should quarantine only that object, and still report its other invalid
-    fields.
+    """When the validation function of a `FieldCheck` raises an exception for one object, only that object should be
+    quarantined, and its other invalid fields should still be reported.
     """
 
     def rule(raw: bytes) -> None:
@@ -148,14 +154,18 @@ def test_likely_bug_is_reported_with_file_and_line(
     ids=["a field", "no field", "compiled code"],
 )
 def test_validation_error_has_no_source_location(function: Callable[[KubeObject], object]) -> None:
-    """When a decoder raises a validation error, or fails outside Python code, it should name no file or line."""
+    """When the `decode` function raises an ordinary validation error, or is compiled code such as `int`, `Validator`
+    should not append "raised at file:line" to the message, as it does for likely bugs.
+    """
     problems = Validator([], function)(BAD)[1]
     assert problems
     assert all("raised at" not in problem.reason for problem in problems)
 
 
 async def test_bug_shows_nothing_of_a_sensitive_object(caplog: pytest.LogCaptureFixture) -> None:
-    """When a decoder fails on a Secret, it should keep the Secret's values out of the entry and the log."""
+    """When the `decode` function raises an exception that quotes a Secret's value, the value should appear neither in
+    the log nor in the quarantine's record of the Secret.
+    """
 
     def stumble(obj: KubeObject) -> object:
         raise ValueError(obj["spec"]["drainTimeout"])
@@ -176,14 +186,16 @@ def test_decode_that_returns_none_quarantines_the_object() -> None:
 
 
 def test_very_many_problems_are_counted():
-    """When an object has 1,000 problems, it should keep 100, and count the rest."""
+    """When an object has 1,000 invalid fields, `Validator` should report 100 of them, followed by "and 900 more
+    problems".
+    """
     _, problems = Validator([lambda obj: (Problem(("spec", "l", i), "0", "no") for i in range(1000))], None)(BAD)
     assert len(problems) == 101
     assert problems[-1].reason == "and 900 more problems"
 
 
 def test_malformed_json_is_reported_as_a_problem():
-    """When an object contains NaN, it should report that the object is not valid JSON."""
+    """When an object contains NaN, `Validator` should report that the object is not valid JSON."""
     raw = KubeObject(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":NaN}}', "a")
     (problem,) = Validator([checks.duration("spec.drainTimeout")], None)(raw)[1]
     assert "not readable as JSON" in problem.reason

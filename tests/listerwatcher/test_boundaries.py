@@ -9,14 +9,16 @@ from tests.listerwatcher.test_list_watch import scripted
 
 
 def test_silence_limit_grows_with_the_number_of_watches():
-    """When a client has 100 other watches, `watch_silence` should let a watch stay silent 20 s longer before it is
-    reconnected, which limits reconnections to five per second.
+    """When a client has 100 other watches, the time after which a silent watch is reconnected (`watch_silence`) should
+    be 20 s longer, so that many watches do not flood the server with reconnections.
     """
     assert timeouts.watch_silence(100) - timeouts.watch_silence(0) == 20
 
 
 def test_longest_watch_matches_the_threshold_of_the_stale_alert():
-    """When watch_timeout has its default, it should let a watch live for the 630 s that the alerting rules assume."""
+    """When `watch_timeout` has its default, the maximum lifetime of a watch (`longest_watch`) should be 630 s, because
+    the Prometheus alert for a stale cache assumes that value.
+    """
     assert timeouts.longest_watch(timeouts.WATCH) == 630
 
 

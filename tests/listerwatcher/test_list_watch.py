@@ -118,7 +118,9 @@ async def test_changes_reach_the_handlers(initial_list) -> None:
 
 
 async def test_empty_source_syncs_at_revision_zero() -> None:
-    """When the source is empty and its revision is 0, the informer should sync and watch from there."""
+    """When a `ListWatch` reads an empty database table whose resource version is 0, the informer should sync and then
+    watch from version "0".
+    """
     table = Table()
     async with SharedInformer(table.source()) as informer:
         await informer.wait_for_sync(timeout=1)
@@ -128,7 +130,9 @@ async def test_empty_source_syncs_at_revision_zero() -> None:
 
 
 async def test_expired_version_causes_a_relist_without_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """When the watch function raises a 410, the informer should list at once and without a warning."""
+    """When the custom watch function of a `ListWatch` raises a 410 error, the informer should relist at once, without
+    logging a warning.
+    """
     table = Table("a")
     async with SharedInformer(table.source()) as informer:
         await informer.wait_for_sync(timeout=1)
@@ -279,7 +283,9 @@ async def test_unconvertible_row_is_quarantined(columns, problem: str, caplog: p
 
 
 async def test_errors_reveal_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
-    """When the resource is sensitive, neither the metadata function's error nor an ERROR event should be quoted."""
+    """When a `ListWatch` serves a resource with `sensitive=True`, its logs and errors should quote neither an exception
+    message from the user's `metadata` function nor the message of an ERROR event.
+    """
     error = {"type": "ERROR", "object": {"code": 500, "message": "hunter2"}}
     source = scripted(
         {"id": "hunter2"}, events=[error], resource=evolve(HOSTS, sensitive=True), metadata=lambda row: int(row["id"])
@@ -357,7 +363,9 @@ async def test_timeout_error_of_a_function_propagates() -> None:
 
 
 async def test_the_generator_is_closed() -> None:
-    """When the reader leaves a watch early, the watch function should clean up at once."""
+    """When a watch of a `ListWatch` ends early because of a malformed event, the user's async generator should be
+    closed at once, so that its `finally` block runs.
+    """
     closed = []
 
     async def watch_objects(_options):

@@ -18,7 +18,9 @@ from tests.support import WIDGETS
 async def test_responses_just_within_the_timeout_are_accepted(
     initial_list: Any, options: dict[str, Any], delay: int
 ) -> None:
-    """When every page and watch responds just before the timeout, it should abandon none of them."""
+    """When every LIST page and WATCH response arrives one second before `request_timeout`, the informer should sync and
+    receive events without any error.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for number in range(501):
             server.create(WIDGETS, {"metadata": {"name": f"w{number}", "namespace": "shop"}})
@@ -32,7 +34,9 @@ async def test_responses_just_within_the_timeout_are_accepted(
 
 
 async def test_timeout_error_names_request_timeout() -> None:
-    """When a response takes too long, it should report an error that names `request_timeout`."""
+    """When the server does not respond within the default 120 s, `health.last_error` should suggest raising
+    `request_timeout`.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match(), faults.Delay(121))
         informer = factory.informer(WIDGETS)

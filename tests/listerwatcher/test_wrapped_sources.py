@@ -63,8 +63,8 @@ async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer
 
 
 async def test_options_are_plain_values(server: FakeApiServer) -> None:
-    """When a wrapper around the ListerWatcher copies `WatchOptions` through JSON, the watch should still work, and
-    events from unwatched namespaces should still keep it from timing out as silent.
+    """When a user's wrapper around the ListerWatcher copies `WatchOptions` by way of JSON, timeouts should still work
+    as usual: a watch whose events are all filtered out should not be mistaken for a dead connection.
     """
     server.faults.add(match("watch"), faults.Script(*[faults.Wait(5), event("ADDED", widget())] * 6, End.STALL))
     options = InformerOptions(initial_list="auto")
@@ -77,7 +77,9 @@ async def test_options_are_plain_values(server: FakeApiServer) -> None:
 @pytest.mark.parametrize("optional", [False, True])
 @pytest.mark.parametrize("end", [End.RESET, End.STALL])
 async def test_failed_list_reaches_no_handler(server: FakeApiServer, end: End, *, optional: bool) -> None:
-    """When a list fails halfway, it should have decoded its objects as they arrived, but deliver none to a handler."""
+    """When a LIST response breaks off halfway, handlers should receive none of its objects, even though some were
+    already decoded.
+    """
     server.create(WIDGETS, {"metadata": {"name": "z"}})
     half = json.dumps({"items": [widget(f"w{number}") for number in range(20)]}, separators=(",", ":")).encode()[:-50]
     server.faults.add(match("list"), faults.Script(half, faults.Wait(1), end))
