@@ -126,7 +126,9 @@ async def test_updates_never_go_back_in_time(source: FakeListerWatcher) -> None:
     reason="an Exception of a handler is its own failure, logged like a shared informer's; what is no Exception ends the informer and is raised plain from its `async with`",
 )
 async def test_base_exception_in_a_handler_propagates(source: FakeListerWatcher) -> None:
-    """When a handler raises a BaseException, it should cancel the `async with` block, and raise that exception from it."""
+    """When a handler raises a BaseException that is not an Exception, the body of `async with informer` should be
+    cancelled, and the exception should propagate to the caller.
+    """
 
     class Crash(BaseException):
         pass
@@ -147,7 +149,9 @@ async def test_base_exception_in_a_handler_propagates(source: FakeListerWatcher)
 
 @pytest.mark.upstream("controller_test.go: TransformingInformerRace", verdict="same")
 async def test_resync_decodes_nothing(source: FakeListerWatcher) -> None:
-    """When a resync is due, it should deliver the cached objects without decoding them again."""
+    """When a periodic resync redelivers the cached objects, the informer should not call the user's `decode` function
+    on them again.
+    """
     for number in range(5):
         source.create(f"p{number}")
     decoded: Counter[str] = Counter()
@@ -168,7 +172,9 @@ async def test_resync_decodes_nothing(source: FakeListerWatcher) -> None:
     reason="there are no tombstones to unwrap: `on_delete` always gets an object, and `Removed.final_state_unknown` says when it may be an old state",
 )
 async def test_deletions_have_an_object() -> None:
-    """When a watch or a relist finds an object deleted, it should give the handler an object with its name and key."""
+    """When an object is deleted, the handler should receive the object itself, never a tombstone. If only a relist
+    revealed the deletion, the change should have `final_state_unknown=True`.
+    """
     source = FakeListerWatcher(PODS)
     seen: list[tuple[str, str, bool]] = []
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -465,7 +471,9 @@ async def test_factory_shares_equal_informers(server: FakeApiServer) -> None:
 )
 @pytest.mark.parametrize("served", ["unmarked", "marked", "refused"])
 async def test_informer_syncs_however_the_server_streams(server: FakeApiServer, served: str) -> None:
-    """When a streaming list is empty, lacks its final bookmark or is rejected, it should still sync."""
+    """When the informer requests a streaming list (WatchList) of an empty resource, it should sync whether the server
+    supports the request, rejects it, or never sends the initial-events-end bookmark.
+    """
     server.watch_rules.streaming_lists = served  # type: ignore[assignment]  # one of its literals
     async with (
         server.api_client() as api,
@@ -500,7 +508,9 @@ async def test_source_can_be_reused_by_a_new_informer(source: FakeListerWatcher)
 
 
 async def test_a_silent_script_stays_open() -> None:
-    """When the scripted test source is set to be silent, it should keep its watch open without sending events."""
+    """When `Scripted`, the fake ListerWatcher of these tests, is given the step `SILENCE`, it should keep its watch
+    open.
+    """
     source = Scripted(watches=[[SILENCE]])
     async with running_informer(source):
         await asyncio.sleep(200)

@@ -9,15 +9,15 @@ from .marks import Mark, Row, marks, read_marks, rows
 
 
 def test_every_row_of_the_matrix_has_a_test() -> None:
-    """When the matrix of upstream test cases is compared with our `@pytest.mark.upstream` marks, no row should lack a
-    required test, and no mark should lack a row.
+    """When `rows.toml` lists an applicable test case of client-go or controller-runtime, one of our tests should cite
+    it with `@pytest.mark.upstream`. No test should cite a case that is not listed.
     """
     assert problems(rows(), marks()) == []
 
 
 def test_the_page_is_up_to_date() -> None:
-    """When the conformance page is generated from the matrix of upstream test cases and our `upstream` marks, it should
-    equal the committed page. To update it, run `python -m tests.conformance.generate --write`.
+    """When this folder's README.md, which maps client-go's tests to ours, is regenerated, it should equal the committed
+    file. To update it, run `python -m tests.conformance.generate --write`.
     """
     assert PAGE.read_text() == page(rows(), marks())
 
@@ -56,7 +56,9 @@ NOT_HERE = Row("a_test.go", "Two", "something else", "no such feature")
     ids=["no test", "skipped", "unknown row", "not applicable", "two verdicts"],
 )
 def test_each_mismatch_is_reported(answers: list[Mark], said: str) -> None:
-    """When the conformance matrix and the tests' markers disagree, it should report each mismatch."""
+    """When the list of client-go's test cases disagrees with our `@pytest.mark.upstream` decorators, `problems` should
+    report it, for example a case that has no test or only a skipped test.
+    """
     [problem] = problems([ROW, NOT_HERE], answers)
     assert said in problem
     assert problems([ROW, NOT_HERE], [Mark(ROW.id, "same", "", "t", False)]) == []
@@ -75,14 +77,18 @@ def test_each_mismatch_is_reported(answers: list[Mark], said: str) -> None:
     ],
 )
 def test_malformed_mark_names_its_test(decorator: str, said: str) -> None:
-    """When a conformance marker is malformed or incomplete, it should raise an error that names the test."""
+    """When a `@pytest.mark.upstream` decorator is malformed, for example without `verdict=`, `read_marks` should raise
+    a ValueError that names the test.
+    """
     with pytest.raises(ValueError, match=said) as caught:
         list(read_marks(f"@pytest.mark.{decorator}\ndef test_x(): ...", "f.py"))
     assert "f.py::test_x" in str(caught.value)
 
 
 def test_marks_are_parsed_with_all_arguments() -> None:
-    """When a test has conformance markers, it should parse all of their arguments."""
+    """When `read_marks` parses a test with `@pytest.mark.upstream`, it should return the decorator's arguments, the
+    test's name, and whether the test is skipped.
+    """
     source = (
         "@pytest.mark.skip\n@pytest.mark.upstream('a: b', verdict='stricter', reason='more')\nasync def test_x(): ..."
     )

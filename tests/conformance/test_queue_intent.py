@@ -105,7 +105,9 @@ async def test_order_of_each_writer_is_kept(source: FakeListerWatcher) -> None:
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: detectLineJumpers", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: addUpdate", verdict="same")
 async def test_slow_handler_receives_every_state_in_order(source: FakeListerWatcher) -> None:
-    """When several objects change in turn, it should give a slow handler every state in the original order."""
+    """When several objects are created and updated while a handler is blocked, the handler should afterwards receive
+    every change in the original order.
+    """
     async with slowly(source) as slow:
         source.create("foo")
         source.create("bar")
@@ -128,7 +130,9 @@ async def test_slow_handler_receives_every_state_in_order(source: FakeListerWatc
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: addReplace", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ReplaceAtomicPop", verdict="same")
 async def test_pending_change_is_delivered_before_a_relisted_state(source: FakeListerWatcher) -> None:
-    """When a change is queued and a relist finds a newer state, it should deliver both, in that order."""
+    """When an object's add is still queued for a slow handler and a relist finds a newer version, the handler should
+    receive the add and then the update.
+    """
     async with slowly(source) as slow:
         source.create("foo", 10)
         await settle()
@@ -318,7 +322,9 @@ async def test_items_and_deletions_carry_their_key() -> None:
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ResyncNonExisting", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ResyncAtomic (2)", verdict="same")
 async def test_resync_follows_the_pending_changes(source: FakeListerWatcher) -> None:
-    """When a resync is due while changes are queued, it should deliver each existing object once, after those changes."""
+    """When a resync is due while changes are queued for a slow handler, the handler should receive those changes first,
+    and then one resync of each object that still exists.
+    """
     async with slowly(source, resync_period=5.0) as slow:
         source.create("kept")
         source.create("deleted")
@@ -385,7 +391,9 @@ async def test_long_resync_delivers_no_outdated_state(
 )
 @pytest.mark.parametrize("count", [0, 1, 3])
 async def test_handler_syncs_after_its_last_initial_add(source: FakeListerWatcher, count: int) -> None:
-    """When the first list has N objects, it should mark a handler as synced after N initial adds."""
+    """When a handler has processed the add of every object in the first LIST, its `has_synced` should become true, no
+    earlier, and without waiting for later changes.
+    """
     for number in range(count):
         source.create(f"p{number}")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -457,7 +465,9 @@ async def test_iterators_end_with_the_informer(source: FakeListerWatcher) -> Non
 )
 @pytest.mark.upstream("controller_test.go: ProcessDeltasInBatch (4)", verdict="same")
 async def test_object_without_a_key_does_not_block_the_others(server: FakeApiServer) -> None:
-    """When a listed and a watched object have no usable key, it should still cache and deliver all other objects."""
+    """When a LIST and a watch each contain an object with an empty name, the informer should still cache and deliver
+    all other objects.
+    """
     for name in ("a", "c"):
         server.create(PODS, {"metadata": {"name": name}})
     server.put_raw(PODS, "b", lambda version: json.dumps(tree("", version)).encode())

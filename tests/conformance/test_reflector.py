@@ -188,7 +188,9 @@ async def test_empty_watches_count_as_failures(seconds: float) -> None:
     reason="the kind is not judged (items of built-in kinds carry none, kubernetes#3030) unless `decode` or a check does; then the object is withheld and the version moves on, while upstream leaves it out without moving",
 )
 async def test_events_change_the_store() -> None:
-    """When events arrive, it should update the store, skip undecodable objects, and keep the last event's version."""
+    """When a watch of Pods delivers a delete, an update, an add and a stray Service, the informer should apply all but
+    the Service. It should then continue from the last event's resource version, not from the highest.
+    """
 
     def decode(obj: KubeObject) -> KubeObject:
         if obj["kind"] != "Pod":
@@ -310,7 +312,7 @@ async def test_watch_starts_at_the_version_of_the_list(server: FakeApiServer) ->
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatchWithErrors", verdict="same")
 async def test_store_matches_the_server_after_each_error() -> None:
-    """When some lists and watches are rejected, it should match the server's state after each recovery."""
+    """When a LIST fails and later a WATCH fails, the cache should match the server again after each retry succeeds."""
     source = FakeListerWatcher(PODS)
     source.create("a")
     async with running_informer(source) as (informer, _):
@@ -369,7 +371,9 @@ async def test_custom_backoff_is_used() -> None:
 
 @pytest.mark.upstream("reflector_test.go: BackoffOnTooManyRequests", verdict="same")
 async def test_each_429_advances_the_backoff_once() -> None:
-    """When one 429 rejects a watch and another arrives as an ERROR event, it should advance the backoff twice."""
+    """When one watch is rejected with HTTP 429 and the next gets a 429 as an ERROR event, the reflector should back off
+    once for each, for 0.8 s and then 1.6 s.
+    """
     Counting.asked = 0
     source = Scripted(watches=[TOO_MANY, [TOO_MANY], [5.0]])
     async with reflecting(source, backoff=Counting(rng=lambda: 0.0)):
@@ -458,7 +462,9 @@ async def test_pages_at_first_mean_pages_later() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ResyncWithResourceVersion", verdict="same")
 async def test_second_list_asks_for_the_version_reached() -> None:
-    """When it lists a second time, it should request the resource version of the first list."""
+    """When a watch breaks before any event and the informer relists, the new LIST should request the resource version
+    that the first LIST returned.
+    """
     source = Scripted([page("10", *pods(*"abcd")), page("11", *pods(*"abcdefgh"))], [[1.0, BROKEN]])
     async with running_informer(source) as (informer, _):
         assert names(informer) == [*"abcd"]
@@ -534,7 +540,9 @@ async def test_too_large_version_lists_the_latest_state() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ListExtract", verdict="same")
 async def test_objects_of_a_page_are_freed_one_by_one() -> None:
-    """When one object of a page is kept, the others should not stay in memory with it."""
+    """When only one of the 100 objects of a LIST response is still referenced, the memory of the other 99 should be
+    freed.
+    """
     items = b",".join(pod(f"p{n}", "1", spec={"filler": "x" * 10_000}).object.raw for n in range(100))
     body = bytearray(b'{"kind":"PodList","metadata":{"resourceVersion":"1"},"items":[' + items + b"]}")
     answer, found = asyncio.StreamReader(), []

@@ -77,7 +77,9 @@ async def test_indexes_work_whenever_they_are_added(source: FakeListerWatcher) -
     reason="handlers cannot ask for a period, so adding one never changes how often others are told; at least 1 s, as upstream",
 )
 async def test_all_handlers_resync_together(source: FakeListerWatcher) -> None:
-    """When there are several handlers, it should give them all the initial objects, and resync them at the same times."""
+    """When two handlers are added at different times, both should receive resyncs at the same moments, because the
+    resync period belongs to the informer.
+    """
     source.create("a")
     source.create("b")
     start = asyncio.get_running_loop().time()
@@ -126,7 +128,9 @@ async def test_slow_handler_still_receives_resyncs(source: FakeListerWatcher) ->
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerInitializationRace", verdict="same")
 async def test_handler_added_during_the_start_misses_nothing(source: FakeListerWatcher) -> None:
-    """When a handler is added at any moment of the start, it should get each initial object once, and what comes later."""
+    """When a handler is added at any point while the informer is starting, it should receive each existing object
+    exactly once, and then later changes.
+    """
     source.create("a")
     source.create("b")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -159,7 +163,9 @@ async def test_configuration_is_frozen(source: FakeListerWatcher) -> None:
 
 @pytest.mark.upstream("shared_informer_test.go: StateSharedInformer", verdict="same")
 async def test_health_follows_the_lifecycle(source: FakeListerWatcher) -> None:
-    """When an informer is created, started, synced and stopped, it should report each of these states in its health."""
+    """When an informer is created, started, synced and stopped, `health.state` should be "starting", "starting", "live"
+    and "stopped" respectively.
+    """
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     states = [informer.health.state]
     with pytest.raises(InformerError, match="was not started"):
@@ -183,7 +189,9 @@ async def test_health_follows_the_lifecycle(source: FakeListerWatcher) -> None:
 )
 @pytest.mark.parametrize("resync_period", [None, 5.0])
 async def test_relist_delivers_only_the_missed_changes(source: FakeListerWatcher, resync_period: float | None) -> None:
-    """When changes were missed, it should deliver only those at the relist, and all objects at the next resync."""
+    """When the watch has missed changes and the informer relists, handlers should be called only for the objects that
+    changed. The next resync should still deliver all objects.
+    """
     for name in ("pod1", "pod2"):
         source.create(name)
     async with running_informer(source, resync_period=resync_period) as (_, delivered):
@@ -206,7 +214,9 @@ async def test_relist_delivers_only_the_missed_changes(source: FakeListerWatcher
     reason="no error handler to install: `health` has the latest error, `wait_for_sync` raises with it, the log has it; it can be read at any time and stop nothing",
 )
 async def test_rejected_list_is_reported(source: FakeListerWatcher, caplog: pytest.LogCaptureFixture) -> None:
-    """When a LIST is rejected, it should report that in the health, the log and `wait_for_sync` within a second."""
+    """When the first LIST gets 403, the server's message should appear in `health.last_error`, in the log, and in the
+    SyncError from `wait_for_sync`.
+    """
     source.fail_lists(*[ApiError("Access Denied", status=403, reason="Forbidden")] * 20)
     async with running_informer(source, sync=False) as (informer, _):
         with pytest.raises(SyncError, match="Access Denied"):

@@ -76,7 +76,9 @@ async def test_reads_reflect_every_change(source: FakeListerWatcher, transformed
     verdict="same",
 )
 def test_index_value_disappears_with_its_last_object() -> None:
-    """When the last object with an index value is removed, it should remove that value from the index, and not before."""
+    """When five objects are indexed under the same value and are deleted one by one, the index should drop that value
+    only with the last object.
+    """
     cache: Cache[KubeObject] = Cache()
     cache.add_index("one", lambda obj: ["same"])
     for number in range(5):
@@ -221,7 +223,9 @@ async def test_wait_for_version_reads_the_callers_write(source: FakeListerWatche
     reason="a name is no claim and never refused: informers of the same resource and name share a series; what one publishes goes with it",
 )
 async def test_named_informers_have_separate_metrics(source: FakeListerWatcher) -> None:
-    """When two informers of one resource have names, it should label their metrics separately, and remove them on stop."""
+    """When two informers of the same resource have different names, each should have its own Prometheus series, which
+    disappears when the informer stops.
+    """
     registry = CollectorRegistry()
 
     def objects() -> dict[str, float]:
@@ -343,7 +347,9 @@ async def test_no_registry_means_no_metrics(source: FakeListerWatcher, monkeypat
 
 
 async def test_page_of_a_script_is_repeated() -> None:
-    """When the scripted test source has only one page, it should return that page for every LIST."""
+    """When `Scripted`, the fake ListerWatcher of these tests, is given only one LIST response, it should return that
+    response for a relist too.
+    """
     async with running_informer(Scripted([page("1", *pods("a"))])) as (informer, _):
         await informer.relist()
         assert names(informer) == ["a"]

@@ -110,8 +110,8 @@ async def test_silent_streaming_list_falls_back_with_a_warning(
     ids=["no events", "added only", "added and mark"],
 )
 async def test_broken_stream_resumes_only_from_its_final_bookmark(steps: Sequence[Step], version: str) -> None:
-    """When a streaming list breaks, the next streaming list should request the resource version of the
-    initial-events-end bookmark if that had arrived, and otherwise the latest state.
+    """When a streaming list (WatchList) breaks before its initial-events-end bookmark, the retry should request the
+    latest state. If it breaks after the bookmark, the retry should request the bookmark's resource version.
     """
     source = Scripted(watches=[steps, [final_bookmark("3"), SILENCE]])
     async with running_informer(source, initial_list="stream", sync=False):
@@ -121,7 +121,9 @@ async def test_broken_stream_resumes_only_from_its_final_bookmark(steps: Sequenc
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: no bookmark", verdict="same")
 async def test_nothing_is_published_before_the_final_bookmark() -> None:
-    """When the informer stops before a streaming list's final bookmark, it should have published nothing."""
+    """When a streaming list has sent an object but not yet its initial-events-end bookmark, the lister should raise
+    NotSyncedError, and no handler should be called.
+    """
     source = Scripted(watches=[[pod("a", "1"), SILENCE]])
     async with running_informer(source, initial_list="stream", sync=False) as (informer, delivered):
         await asyncio.sleep(1)
@@ -137,7 +139,9 @@ async def test_nothing_is_published_before_the_final_bookmark() -> None:
     reason="a broken connection or an overload (429, 503, 504) says nothing about streaming lists, and a LIST costs a struggling server most: it is asked for again as a stream, with backoff; 403 and 500 lead to a LIST that time, two streams that end without the mark to LIST for good",
 )
 async def test_streaming_list_is_retried_before_it_falls_back() -> None:
-    """When a streaming list gets 503, it should retry it, and when two of them break, it should send a LIST."""
+    """When a streaming list gets 503, the informer should retry it. If the next two attempts both break mid-stream, the
+    informer should fall back to an ordinary LIST.
+    """
     refused = ApiError("x", status=503, reason="ServiceUnavailable")
     source = Scripted([page("1", *pods("p1"))], [refused, [BROKEN], [BROKEN], [pod("p2", "2"), 1.0, BROKEN]])
     async with running_informer(source, initial_list="stream") as (informer, _):
@@ -149,7 +153,7 @@ async def test_streaming_list_is_retried_before_it_falls_back() -> None:
 
 @pytest.mark.parametrize("status", [403, 500])
 async def test_403_or_500_on_a_streaming_list_falls_back(status: int) -> None:
-    """When a streaming list gets 403 or 500, it should sync with a LIST after a delay."""
+    """When a streaming list gets 403 or 500, the informer should fall back to an ordinary LIST and WATCH."""
     source = Scripted([page("1", *pods("p1"))], [ApiError("x", status=status), [SILENCE]])
     async with running_informer(source, initial_list="stream") as (informer, _):
         await asyncio.sleep(1)
@@ -164,7 +168,9 @@ async def test_403_or_500_on_a_streaming_list_falls_back(status: int) -> None:
 )
 @pytest.mark.parametrize("status", [400, 405, 422])
 async def test_unsupported_streaming_falls_back_for_good(status: int) -> None:
-    """When the server does not support streaming lists, it should send a LIST at once, and only LISTs from then on."""
+    """When the server rejects a streaming list as unsupported (400, 405 or 422), the informer should send an ordinary
+    LIST at once, and use LIST for later relists too.
+    """
     source = Scripted([page("1", *pods("p1"))], [ApiError("x", status=status), [pod("p2", "2"), 1.0, BROKEN]])
     async with running_informer(source, initial_list="stream") as (informer, _):
         assert names(informer) == ["p1", "p2"]
@@ -175,7 +181,9 @@ async def test_unsupported_streaming_falls_back_for_good(status: int) -> None:
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: synced after marker", verdict="same")
 async def test_final_bookmark_syncs_the_cache() -> None:
-    """When a streaming list's final bookmark arrives, it should publish the preceding objects, with one request in all."""
+    """When a streaming list's initial-events-end bookmark arrives, the informer should cache and deliver the objects
+    received so far, without any further request.
+    """
     source = Scripted(watches=[[pod("p1", "1"), pod("p2", "2"), final_bookmark("2"), SILENCE]])
     async with running_informer(source, initial_list="stream") as (informer, delivered):
         assert names(informer) == ["p1", "p2"]
@@ -188,7 +196,9 @@ async def test_final_bookmark_syncs_the_cache() -> None:
     "reflector_watchlist_test.go: WatchList: updates and deletes during the initial phase", verdict="same"
 )
 async def test_changes_during_a_streaming_list_are_collapsed() -> None:
-    """When objects change or are deleted before the final bookmark, it should store and deliver only their last state."""
+    """When objects change during a streaming list, before its initial-events-end bookmark, handlers should receive one
+    add with the latest state of each, and nothing for an object that was deleted.
+    """
     steps: list[Step] = [
         pod("p1", "1"),
         pod("p2", "2"),
@@ -214,7 +224,9 @@ async def test_429_on_a_streaming_list_is_retried() -> None:
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: stream closed before the marker", verdict="same")
 async def test_unfinished_streaming_list_is_discarded_and_retried() -> None:
-    """When a streaming list closes before its final bookmark, it should discard its objects, and repeat the request."""
+    """When a streaming list closes before its initial-events-end bookmark, the informer should discard the objects
+    received so far, and repeat the request.
+    """
     source = Scripted(watches=[[pod("old", "1"), 5.0], [pod("new", "2"), final_bookmark("2"), SILENCE]])
     async with running_informer(source, initial_list="stream") as (_, delivered):
         pass
@@ -224,7 +236,9 @@ async def test_unfinished_streaming_list_is_discarded_and_retried() -> None:
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: stream closed after the sync", verdict="same")
 async def test_finished_streaming_list_resumes_as_a_watch() -> None:
-    """When the stream closes after its final bookmark, it should resume with an ordinary watch from the last event."""
+    """When a streaming list closes after its initial-events-end bookmark, the informer should open an ordinary watch
+    from the last event's resource version.
+    """
     source = Scripted(watches=[[pod("p1", "1"), final_bookmark("2"), pod("p3", "3"), 1.0], [pod("p4", "4"), SILENCE]])
     async with running_informer(source, initial_list="stream") as (informer, _):
         await asyncio.sleep(1)
@@ -238,7 +252,9 @@ async def test_finished_streaming_list_resumes_as_a_watch() -> None:
     reason="the newest state is asked for at once; upstream first waits and asks for the expired version again",
 )
 async def test_410_causes_a_new_streaming_list() -> None:
-    """When the watch after a streaming list gets 410, it should stream the latest state again."""
+    """When the watch that follows a streaming list gets 410, the informer should relist with a new streaming list of
+    the latest state.
+    """
     expired = ApiError("too old", status=410, reason="Expired")
     source = Scripted(
         watches=[[pod("p1", "1"), final_bookmark("2"), 1.0], expired, [pod("p2", "9"), final_bookmark("9"), SILENCE]]
@@ -320,7 +336,9 @@ async def test_list_of_any_number_of_pages_is_complete(pages: int) -> None:
 )
 @pytest.mark.parametrize("end", ["error", "stop"])
 async def test_incomplete_list_is_never_published(end: str) -> None:
-    """When the second page fails or the informer stops before it, it should not publish the first page."""
+    """When the second page of the first LIST fails or never arrives, the objects of the first page should reach neither
+    the lister nor the handlers.
+    """
 
     async def never() -> Page[KubeObject]:
         await asyncio.Event().wait()
@@ -344,7 +362,9 @@ async def test_incomplete_list_is_never_published(end: str) -> None:
 
 
 async def test_ordinary_bookmark_does_not_end_a_streaming_list() -> None:
-    """When an ordinary bookmark arrives during a streaming list, it should neither publish the list nor resume from it."""
+    """When a streaming list closes after a bookmark that lacks the initial-events-end annotation, the informer should
+    discard the objects received so far and start over, instead of resuming from that bookmark.
+    """
     source = Scripted(watches=[[pod("a", "1"), Bookmark("7"), 1.0], [final_bookmark("9"), SILENCE]])
     async with running_informer(source, initial_list="stream") as (_, delivered):
         assert source.versions("STREAM") == ["", ""]
