@@ -21,7 +21,9 @@ def bare(name: str, rv: str, timeout: object) -> dict[str, Any]:
 
 
 async def test_f01_invalid_duration_quarantines_only_its_object(world: World) -> None:
-    """When one listed object has a duration without a unit, only it should be quarantined, until it is repaired."""
+    """When one listed object has the duration "1", which lacks a unit, the informer should quarantine that object (keep
+    it out of the cache) until it is repaired, and cache the others as usual.
+    """
     world.on_list(list_json("100", [bare("a", "91", "10m"), bare("b", "92", "1"), bare("c", "93", None)]))
     world.on_watch([Wait(60), watch_line("MODIFIED", widget_json("b", "105", spec={"drainTimeout": "1m"})), End.STALL])
     async with world.follow() as follower:
@@ -94,7 +96,7 @@ async def test_f01_duration_check_accepts_what_go_accepts(world: World) -> None:
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
 def test_f01_valid_duration_is_accepted(value: str) -> None:
-    """When Go can parse a duration, the check should accept it."""
+    """When Go can parse a value as a duration, `checks.duration` should accept it."""
     assert checks.duration("x").rule(to_bytes(value)) is None
 
 

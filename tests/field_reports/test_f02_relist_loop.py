@@ -88,7 +88,9 @@ async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> 
 
 
 async def test_f02_huge_invalid_value_is_truncated(world: World) -> None:
-    """When an invalid value is huge, it should be truncated in the `Problem` and in the log."""
+    """When an invalid field value is 100,000 characters long, it should be truncated both in the validation result and
+    in the log.
+    """
     huge = "1d" * 50_000
     world.on_list(list_json("100", [widget_json("bad", "1", spec={"drainTimeout": huge})]))
     async with world.follow() as follower:

@@ -70,7 +70,7 @@ BAD = ["", "1gi", "1K", "1 Gi", "1.2.3", "0x10", "1Mib", True, [], {}]
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
 def test_f03_valid_quantity_is_accepted(value: object) -> None:
-    """When a value is a valid quantity, the check should accept it."""
+    """When a value is a valid Kubernetes resource quantity, `checks.quantity` should accept it."""
     assert checks.quantity("x").rule(to_bytes(value)) is None
 
 

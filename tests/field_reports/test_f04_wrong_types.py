@@ -34,7 +34,9 @@ def body() -> bytes:
 
 
 async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:
-    """When a value has the wrong type or range, only its object should be quarantined, with field path and value."""
+    """When a field has the wrong type or is out of range, such as a `spec.count` of "3" or -5, the informer should
+    quarantine only that object, and record the field's path and value.
+    """
     world.on_list(body())
     async with world.follow() as follower:
         assert follower.store == ["w3", "w6"]
@@ -66,7 +68,9 @@ async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:
 
 
 async def test_f04_fix_inside_a_list_is_a_json_patch(world: World) -> None:
-    """When the invalid field is inside a list, the fix command should be a JSON patch of only that field."""
+    """When the invalid field is inside a list, such as `spec.groups[1].tenant`, the suggested `kubectl patch` should be
+    a JSON patch that changes only that field.
+    """
     spec = json.loads(SPECS[0])
     world.server.create(WIDGETS, {"metadata": {"name": "w0", "namespace": "team-a"}, "spec": spec})
     async with world.follow() as follower:
@@ -83,7 +87,9 @@ async def test_f04_fix_inside_a_list_is_a_json_patch(world: World) -> None:
 
 @pytest.mark.parametrize("index", [1, 2, 4, 5, 7, 8, 9])
 async def test_f04_fix_command_is_valid_json_for_any_number(world: World, index: int) -> None:
-    """When the invalid value is an extreme number, the fix command and the reported value should be valid JSON."""
+    """When an invalid value is an extreme number such as 1e400, both the reported value and the payload of the
+    suggested `kubectl patch` should be valid JSON.
+    """
     world.on_list(body())
     async with world.follow() as follower:
         (command,) = follower.entry(f"w{index}").fix_commands()

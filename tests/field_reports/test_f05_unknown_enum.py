@@ -12,7 +12,9 @@ REMIND_EVERY = 300.0
 
 
 async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world: World) -> None:
-    """When a quarantined object is edited repeatedly and then deleted, it should cause one error log and no relist."""
+    """When an object with an unknown enum value is edited sixty times and then deleted, the informer should log only
+    one error, and never relist.
+    """
     world.on_list(
         list_json(
             "200",
@@ -61,7 +63,9 @@ async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> No
 
 
 async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
-    """When a quarantined object keeps changing, it should be logged only once per reminder interval."""
+    """When an invalid object is edited every 10 s, the informer should repeat its error log line only periodically, not
+    for every edit.
+    """
     world.on_list(list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"})]))
     edits = [
         step
@@ -75,7 +79,9 @@ async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
 
 
 async def test_f05_terminating_invalid_object_is_reported_again(world: World) -> None:
-    """When a quarantined object starts terminating, it should be logged and passed to handlers again immediately."""
+    """When an object that is quarantined as invalid gets a deletionTimestamp, the informer should at once log it again
+    and call `on_quarantined` again.
+    """
     world.on_list(
         list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])])
     )

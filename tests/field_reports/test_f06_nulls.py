@@ -24,7 +24,9 @@ async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bo
 
 
 async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> None:
-    """When `items` is null and the kind does not end in List, it should still count as an empty list."""
+    """When a LIST response has `items: null` and a kind such as "Widgets" instead of "WidgetList", the informer should
+    still treat it as an empty list.
+    """
     meta = {"resourceVersion": "7"}
     world.on_list({"kind": "Widgets", "apiVersion": "example.test/v1", "metadata": meta, "items": None})
     world.on_watch(SILENT)
@@ -34,7 +36,9 @@ async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> No
 
 
 async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> None:
-    """When a LIST returns a single object, the informer should keep its cache, log a warning and retry."""
+    """When the response to a relist is a Widget instead of a WidgetList, the informer should keep its cache, log a
+    warning and retry.
+    """
     gone = watch_line("ERROR", status_json(410, "Expired", "too old"))
     world.on_list(
         list_json("7", [widget_json("a", "1")]), widget_json("a", "1"), list_json("9", [widget_json("a", "1")])
@@ -48,8 +52,8 @@ async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> N
 
 
 async def test_f06_null_is_valid_as_a_field_but_not_as_a_list_item(world: World) -> None:
-    """When objects contain nulls, a null field should be accepted, a null list element should quarantine its object,
-    and an item without a name should be logged.
+    """When listed objects contain nulls, the informer should accept `ports: null`, but quarantine an object with
+    `ports: [80, null]`. A LIST item that is null or has no name should be logged and skipped.
     """
     specs: dict[str, Any] = {"n1": {"ports": None}, "n2": {"ports": [80, None]}, "n3": {}}
     items: list[Any] = [widget_json(name, "1", spec=spec) for name, spec in specs.items()]

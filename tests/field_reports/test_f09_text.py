@@ -68,7 +68,9 @@ async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
 
 
 async def test_f09_undecodable_name_is_reported_as_unidentifiable(world: World) -> None:
-    """When an object's name is invalid UTF-8, it should be logged as unidentifiable, and the watch should continue."""
+    """When the object's name in a watch event is invalid UTF-8, the informer should log an "unidentifiable event", skip
+    it, and process the next event.
+    """
     world.on_list(list_json("10", []))
     world.on_watch([NAMELESS, watch_line("ADDED", widget_json("good", "16"))], SILENT)
     async with world.follow() as follower:

@@ -40,7 +40,9 @@ async def test_f10_events_of_several_megabytes_are_read(world: World) -> None:
 
 
 async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> None:
-    """When a line never ends, the informer should stop reading at `max_object_bytes`, log a warning and relist."""
+    """When the server sends an endless watch event, the informer should stop reading at `max_object_bytes`, log a
+    warning and relist.
+    """
     limit, sent = 4 * MIB, 0
     chunk = b"x" * (64 * KIB)
 
@@ -95,7 +97,9 @@ def test_f10_default_size_limit_is_32_mib() -> None:
 
 
 async def test_f10_reading_is_linear() -> None:
-    """When a 12 MiB line arrives in 1 KiB chunks, the reader should not rescan the earlier chunks."""
+    """When a 12 MiB watch event arrives in 1 KiB chunks, the line splitter `Lines` should search only each new chunk
+    for the newline, so that reading takes linear time.
+    """
     line = blob("w", "1", 12 * MIB)
 
     class Content:

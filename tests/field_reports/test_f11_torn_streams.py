@@ -47,7 +47,9 @@ LINES = [line + b"\n" for line in BUSY.split(b"\n")]
 async def test_f11_error_response_of_any_format_is_one_failure(
     world: World, answer: Fault, error: str, pause: float
 ) -> None:
-    """When a watch gets a Status or an HTML page instead of events, it should count as one failure and back off."""
+    """When a WATCH response contains a Status or an HTML page instead of events, the informer should count one failure,
+    however many lines the body has, and back off.
+    """
     world.on_list(list_json("20", [widget_json("x", "1")]))
     world.on_watch(answer, SILENT)
     async with world.follow() as follower:
@@ -70,7 +72,9 @@ async def test_f11_error_response_of_any_format_is_one_failure(
     [(FORBIDDEN, 403, "Forbidden"), (Script(BUSY), 429, "TooManyRequests"), (Script(*LINES), 429, "TooManyRequests")],
 )
 async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, status: int, reason: str) -> None:
-    """When a watch gets a multi-line Status, the ApiError should have its code, reason and retry delay."""
+    """When a WATCH response is a Status that is pretty-printed over several lines, `ApiListerWatcher` should raise an
+    ApiError with the Status's code, reason and retry delay.
+    """
     world.on_watch(answer)
     async with world.server.api_client() as api:
 
@@ -87,7 +91,9 @@ async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, st
 
 @pytest.mark.parametrize("end", [End.RESET, End.CLOSE, End.DROP], ids=["(c) reset", "(d) close", "drop"])
 async def test_f11_truncated_last_line_is_ignored(world: World, end: End) -> None:
-    """When a watch ends within a line, the next watch should resume from the last complete event."""
+    """When a watch's connection ends in the middle of an event, the informer should ignore the partial event, and
+    resume from the last complete one.
+    """
     world.on_list(list_json("20", []))
     world.on_watch([ARRIVAL, faults.Wait(2), TORN, faults.Wait(1), end], SILENT)
     async with world.follow() as follower:

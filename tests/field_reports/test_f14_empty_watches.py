@@ -29,8 +29,8 @@ async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World
 
 
 async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
-    """When empty watches last five minutes on a server that ignores `timeoutSeconds`, the informer should warn once,
-    recover and never relist.
+    """When a server ignores `timeoutSeconds` and closes every watch after five minutes without an event, the informer
+    should warn once, then report itself healthy again, and never relist.
     """
     world.on_list(list_json("40", [widget_json("a", "1")]))
     world.on_watch([Wait(300)], times=None)
@@ -46,7 +46,9 @@ async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
 
 
 async def test_f14_missing_bookmarks_cause_a_probe_instead_of_a_relist(world: World) -> None:
-    """When bookmarks stop, the informer should check for an etcd restore with `limit=1`, and resume its watch."""
+    """When the server stops sending bookmarks, the informer should fetch the current resource version with a LIST of
+    `limit=1` to rule out an etcd restore, and then resume its watch without a full relist.
+    """
     world.server.watch_rules.bookmark_period = 60
     world.server.create(WIDGETS, widget_json("a", ""))
     version = world.server.resource_version

@@ -27,7 +27,9 @@ def too_large(cause: dict[str, str]) -> faults.Answer:
     ids=["with a reason", "older servers"],
 )
 async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[str, str]) -> None:
-    """When the server rejects the resourceVersion as too large, the informer should relist and accept a lower one."""
+    """When the server responds with "Too large resource version", the informer should relist, and continue from the new
+    list's resource version even though it is lower.
+    """
     world.on_list(list_json(OLD, [widget_json("a", "1"), widget_json("b", "2")]))
     world.on_watch(Script(End.RESET))
     old = match(resource=WIDGETS, when=lambda request: request.query.get("resourceVersion") == OLD)
@@ -55,7 +57,9 @@ async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[s
     ids=["a proxy's page", "reason Timeout alone"],
 )
 async def test_f15_plain_504_keeps_the_version(world: World, answer: faults.Answer) -> None:
-    """When a watch gets a 504 for another cause, it should be retried from the same version with backoff."""
+    """When a watch gets a 504 that is an ordinary timeout rather than "Too large resource version", the informer should
+    retry from the same resource version with backoff.
+    """
     world.on_list(list_json(OLD, [widget_json("a", "1")]))
     world.on_watch(*[answer] * 4, SILENT)
     async with world.follow() as follower:

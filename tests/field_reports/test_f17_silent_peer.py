@@ -47,7 +47,9 @@ async def test_f17_a_silent_watch_is_replaced(world: World) -> None:
 
 
 async def test_f17_a_overdue_watch_is_an_error(world: World) -> None:
-    """When silent watches stay open past their `timeoutSeconds`, `health` should report a dead connection."""
+    """When watches deliver nothing and the server has still not ended them about a minute after `timeoutSeconds`,
+    `health.last_error` should report a dead connection.
+    """
     server = world.server
     server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL), times=None)
     async with world.follow() as follower:
@@ -106,7 +108,9 @@ async def test_f17_b_request_without_a_response_times_out(world: World, verb: st
 
 
 async def test_f17_b_connection_attempt_times_out(world: World) -> None:
-    """When the TCP handshake never completes, here because of a full backlog, it should fail after 10 seconds."""
+    """When the TCP handshake with the API server never completes, the informer should report a connection failure after
+    10 seconds.
+    """
     with socket.socket() as deaf, contextlib.ExitStack() as others:
         deaf.bind(("127.0.0.1", 0))
         deaf.listen(0)

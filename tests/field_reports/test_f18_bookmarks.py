@@ -18,7 +18,9 @@ HOLLOW = {
 
 
 async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
-    """When a bookmark has an invalid spec, it should only advance the resourceVersion, and not be quarantined."""
+    """When the object in a BOOKMARK event has a spec that would fail validation, the informer should take only its
+    resourceVersion, and not report an invalid object.
+    """
     world.on_list(list_json("100", [widget_json("a", "1")]))
     world.on_watch([watch_line("BOOKMARK", HOLLOW), Wait(1), End.RESET], SILENT)
     async with world.follow() as follower:

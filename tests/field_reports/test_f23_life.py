@@ -77,7 +77,9 @@ async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> Non
 
 
 async def test_f23_c_stop_during_backoff_is_immediate_and_final(world: World) -> None:
-    """When an informer is stopped during a backoff, it should stop at once and for good, and a new one should work."""
+    """When an informer is stopped while it waits to retry, it should stop at once, send no more requests, and reject a
+    restart. A new informer with the same API client should work.
+    """
     server = world.server
     server.create(WIDGETS, widget_json("a", ""))
     async with server.api_client() as api:

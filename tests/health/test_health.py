@@ -39,8 +39,8 @@ def connection() -> ConnectionStatus:
 async def test_state_reflects_the_most_severe_problem(
     failing: bool, silence: float, synced: bool, ended: bool, overfull: bool, state: str
 ):
-    """When several health states apply to an informer, `state_of` should return the first of "stopped", "failing",
-    "starting", "stale" and "live" that applies.
+    """When several health states apply to an informer at once, `state_of` should choose by this priority: "stopped",
+    "failing", "starting", "stale", "live".
     """
     one = connection()
     if failing:
@@ -71,8 +71,8 @@ async def test_connection_status_tracks_failures_and_last_contact():
 
 
 async def test_only_two_consecutive_empty_watches_count_as_contact():
-    """When consecutive watches open but deliver nothing, `ConnectionStatus` should reset the time since the server was
-    last heard from only for the first two of them.
+    """When watches keep opening but deliver nothing, `ConnectionStatus` should treat only the first two as a sign of
+    life from the server. After that, the time since the server was last heard from should keep growing.
     """
     one = connection()
     for silence in (0, 0, 60, 120):
@@ -134,7 +134,9 @@ async def test_health_tracks_start_failure_recovery_and_stop():
 
 
 async def test_informer_is_stale_after_a_long_silence_until_the_next_event():
-    """When nothing arrives for longer than the longest watch timeout, it should report `stale` until the next event."""
+    """When a watch stays open but silent for 700 s, longer than any watch should last, `health.state` should be "stale"
+    until the next event arrives.
+    """
 
     class Deaf(FakeListerWatcher):
         """Its watches neither bring anything nor end."""

@@ -27,7 +27,9 @@ def options(registry: CollectorRegistry, name: str = "", **more) -> InformerOpti
 
 
 async def test_metrics_track_requests_events_and_cache_state(registry: CollectorRegistry):
-    """When an informer has a registry, it should export its requests, events, object counts and health until it stops."""
+    """When an informer is given a Prometheus registry, it should export metrics of its requests, events, object counts
+    and health until it stops.
+    """
 
     def value(name: str, **labels: str) -> float | None:
         return registry.get_sample_value(f"informer_{name}", {"resource": WIDGETS, "informer": "mine", **labels})
@@ -64,7 +66,9 @@ async def test_metrics_track_requests_events_and_cache_state(registry: Collector
 
 
 async def test_handler_backlog_and_merged_changes_are_exported(registry: CollectorRegistry):
-    """When a handler falls behind, it should export the size of the backlog and the number of merged changes."""
+    """When a slow handler's queue exceeds `max_backlog`, so that updates of one object are merged, the Prometheus
+    metrics should show the queue's length and the number of merged changes.
+    """
 
     def value(name: str) -> float | None:
         return registry.get_sample_value(f"informer_{name}", {"resource": WIDGETS, "informer": ""})
@@ -153,7 +157,9 @@ async def test_stopped_or_crashed_informers_leave_no_series(registry: CollectorR
 
 
 def test_metric_names_are_declared_to_the_registry(registry: CollectorRegistry):
-    """When an informer is registered, it should support scrapes by metric name and reject a duplicate metric name."""
+    """When an informer's metrics are added to a Prometheus registry, the registry should know their names:
+    `restricted_registry` can filter by them, and another gauge named `informer_synced` is rejected.
+    """
     observed = SharedInformer(source("a"))
     observe(registry, observed, WIDGETS, "")
     text = generate_latest(registry.restricted_registry(["informer_objects"])).decode()

@@ -49,13 +49,17 @@ def stub(state: State, *, synced: bool, error: str | None = None, quarantined: i
 def test_ready_means_synced_and_live_means_not_stopped(
     informer: StubInformer, ready: int, live: int, line: str
 ) -> None:
-    """When an informer is probed, it should pass readiness if it has ever synced, and liveness unless it has stopped."""
+    """When `readiness` and `liveness` are called for an informer, `readiness` should return 200 once the informer has
+    synced, and `liveness` should return 200 unless it has stopped. Otherwise they return 503.
+    """
     assert readiness(informer) == (ready, line)
     assert liveness(informer) == (live, line)
 
 
 def test_one_unhealthy_informer_fails_the_probe() -> None:
-    """When one of several informers fails a probe, it should return 503 with one line per informer."""
+    """When `readiness` or `liveness` is given several informers and one is unhealthy, it should return 503, with one
+    line per informer in the body.
+    """
     good, bad = stub("live", synced=True), stub("starting", synced=False)
     assert readiness(good, bad) == (503, "pods.v1: live, synced\npods.v1: starting, not synced\n")
     assert readiness(good, good)[0] == 200
@@ -73,7 +77,9 @@ def test_probe_lines_use_informer_names() -> None:
 
 
 def test_probe_line_falls_back_to_the_resource() -> None:
-    """When the probed object has no `name` attribute, it should use the name of its resource."""
+    """When `readiness` is given an informer-like object without a `name` attribute, the response body should identify
+    it by its resource, such as "widgets.v1.example.test".
+    """
 
     @frozen
     class Nameless:
@@ -84,13 +90,17 @@ def test_probe_line_falls_back_to_the_resource() -> None:
 
 
 def test_no_informers_is_live_but_not_ready() -> None:
-    """When no informer is passed, it should fail readiness and pass liveness."""
+    """When the probe functions are called without any informer, `readiness` should return 503 and `liveness` should
+    return 200.
+    """
     assert readiness() == (503, "no informers\n")
     assert liveness() == (200, "no informers\n")
 
 
 async def test_probes_track_sync_and_stop() -> None:
-    """When an informer starts, syncs and stops, it should be ready from the sync onward and live until the stop."""
+    """When an informer starts, syncs and stops, `readiness` should return 200 from the sync onward, and `liveness`
+    should return 200 until the stop.
+    """
     source = FakeListerWatcher(WIDGETS)
     source.create("a", {"timeout": "1"})
     source.fail_lists(ApiError("down", status=503), None)
