@@ -19,7 +19,9 @@ from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config
 
 
 async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:
-    """When the object is recreated during its reconcile, it should raise 409 and not write to the new object."""
+    """When an object is deleted and recreated during its reconcile, `Context.patch_status` should raise 409 and leave
+    the new object unchanged.
+    """
     server.create(WEBSITES, website())
 
     async def late(_obj: KubeObject, context: Context) -> None:
@@ -34,7 +36,9 @@ async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:
 
 @pytest.mark.parametrize("exact", [False, True])
 async def test_only_an_exact_patch_conflicts_with_a_concurrent_change(server: FakeApiServer, exact: bool) -> None:
-    """When another client has changed the object, a patch should succeed unless it has `exact=True`."""
+    """When another client edits the object during a reconcile, `Context.patch` should succeed by default, and raise 409
+    with `exact=True` (optimistic concurrency).
+    """
     server.create(WEBSITES, website())
 
     async def patch(_obj: KubeObject, context: Context) -> None:
@@ -50,7 +54,9 @@ async def test_only_an_exact_patch_conflicts_with_a_concurrent_change(server: Fa
 
 
 async def test_concurrently_changed_condition_is_kept(server: FakeApiServer) -> None:
-    """When another controller sets its condition at the same moment, none should be lost."""
+    """When another controller updates its own status condition during a reconcile, `Context.patch_status` should set
+    the Ready condition without undoing that update.
+    """
     foreign = {"type": "Paid", "status": "False", "reason": "Card"}
     server.create(WEBSITES, website() | {"status": {"conditions": [foreign]}})
 
@@ -65,8 +71,8 @@ async def test_concurrently_changed_condition_is_kept(server: FakeApiServer) -> 
 
 @pytest.mark.parametrize("known", [[], ["Ready"]])
 async def test_concurrently_added_condition_is_kept(server: FakeApiServer, known: list[str]) -> None:
-    """When another controller adds a condition during a reconcile, it should keep that condition, even without
-    permission to `get`.
+    """When another controller adds a status condition during a reconcile, `Context.patch_status` should keep that
+    condition, even if RBAC forbids `get` on the object.
     """
     before = [{"type": one, "status": "False", "reason": "New"} for one in known]
     server.create(WEBSITES, website() | {"status": {"conditions": before}})
@@ -110,8 +116,8 @@ async def test_metadata_only_writes_keep_unseen_fields(server: FakeApiServer) ->
 
 
 async def test_finalizer_can_patch_the_status_of_a_quarantined_sensitive_object(server: FakeApiServer) -> None:
-    """When `finalize` patches the status of a quarantined sensitive object, it should succeed, so that the deletion
-    completes.
+    """When an object is quarantined as invalid and its resource has `sensitive=True` (treated like a Secret), a
+    finalizer should still be able to patch its status, so that the deletion completes.
     """
     secret = evolve(WEBSITES, sensitive=True)
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"]}
@@ -134,8 +140,8 @@ async def test_finalizer_can_patch_the_status_of_a_quarantined_sensitive_object(
 
 
 async def test_observed_generation_is_the_one_that_was_reconciled(server: FakeApiServer) -> None:
-    """When the spec changes during a reconcile, it should report the original generation in conditions, even after
-    another write.
+    """When the spec moves to generation 2 while generation 1 is being reconciled, `Context.patch_status` should set a
+    condition's observedGeneration to 1, even if an earlier patch has returned generation 2.
     """
     server.create(WEBSITES, website())
 
@@ -152,7 +158,9 @@ async def test_observed_generation_is_the_one_that_was_reconciled(server: FakeAp
 
 @pytest.mark.parametrize("gone", [False, True])
 async def test_missing_status_subresource_is_named_in_the_error(server: FakeApiServer, gone: bool) -> None:
-    """When a status patch gets a 404, it should blame the missing status subresource, unless the object was deleted."""
+    """When `Context.patch_status` gets a 404 for an object that exists, the error should say that the CRD has no status
+    subresource. For a deleted object, the error should say "not found".
+    """
     server.create(WEBSITES, website())
     server.faults.add(match(subresource="status"), faults.status_answer(404, "NotFound", 'websites "a" not found'))
 
@@ -205,8 +213,8 @@ async def test_apply_is_skipped_until_the_object_changes(server: FakeApiServer) 
 
 
 async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeApiServer) -> None:
-    """When a reconcile applies, deletes and applies an object while the cache is stale, it should send all three
-    writes, but no repeats.
+    """When a reconcile applies a ConfigMap, deletes it and applies it again before the cache sees any of this, all
+    three requests should be sent. An immediate repeat of either apply should be skipped.
     """
     server.create(WEBSITES, website())
 
@@ -224,8 +232,8 @@ async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeAp
 
 
 async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer) -> None:
-    """When the server responds with 429 and Retry-After, it should wait while occupying its worker, up to the write's
-    timeout.
+    """When `Context.patch_status` keeps getting a 429 with Retry-After, it should wait and retry until the write times
+    out. Meanwhile its worker should start no other reconcile.
     """
     for name in "abcdefgh":
         server.create(WEBSITES, website(name))
@@ -249,7 +257,9 @@ async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer)
 
 
 async def test_apply_does_not_take_over_another_controllers_object(server: FakeApiServer) -> None:
-    """When an object has another controller, it should reject the apply, unless the body names that owner."""
+    """When a ConfigMap already has a different controller in its ownerReferences, `Context.apply` should raise
+    ValueError, unless the applied body repeats that owner reference.
+    """
     server.create(WEBSITES, website())
     owner = {"apiVersion": "v1", "kind": "Shop", "name": "x", "uid": "u", "controller": True}
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]) | {"data": {"old": "x"}})
@@ -306,7 +316,9 @@ async def test_recreated_owner_waits_for_garbage_collection(
 async def test_invalid_ownership_is_rejected_without_a_request(
     server: FakeApiServer, resource: Resource, body: Any, message: str
 ) -> None:
-    """When the reconciled object cannot own the applied object, it should raise ValueError and send nothing."""
+    """When a Website's reconcile applies an object that the Website cannot own, such as a Node or a ConfigMap in
+    another namespace, `Context.apply` should raise ValueError and write nothing.
+    """
     server.create(WEBSITES, website())
     with pytest.raises(ValueError, match=message):
         await once(server, lambda _obj, context: context.apply(resource, body))
@@ -391,7 +403,9 @@ async def test_cluster_scoped_reconcile_must_name_the_namespace(act: Act) -> Non
 
 
 async def test_missing_kind_is_discovered_once(server: FakeApiServer) -> None:
-    """When a `Resource` has no kind, it should send one discovery request for all writes."""
+    """When a `Resource` is declared without its kind, two calls of `Context.apply` should share one discovery request
+    to look up the kind.
+    """
     server.create(WEBSITES, website())
     nameless = Resource("", "v1", "configmaps")
 

@@ -51,7 +51,9 @@ async def test_each_object_is_reconciled_at_startup_and_after_a_change(server: F
 async def test_reconciles_wait_for_informers_and_handlers_to_sync(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an informer or a handler has not synced, it should start no reconcile, and log which informer is missing."""
+    """When an informer has not synced, the controller should start no reconcile, and the log should name that informer.
+    The controller should also wait until event handlers have processed the initial list.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}})
     server.forbid(CONFIG_MAPS)
@@ -179,7 +181,9 @@ async def test_timed_out_reconcile_is_retried_after_its_write_finishes(server: F
 
 
 async def test_requeue_schedules_the_next_reconcile(server: FakeApiServer) -> None:
-    """When a reconcile returns a `Requeue`, it should be repeated after that delay, but at least the initial backoff."""
+    """When a reconcile returns `Requeue.after(30)`, the next reconcile should start 30 s later. After `Requeue.NOW`, it
+    should start after the minimum delay of 0.2 s.
+    """
     server.create(WEBSITES, website())
     answers = [Requeue.after(30), Requeue.NOW, None]
 
@@ -194,7 +198,9 @@ async def test_requeue_schedules_the_next_reconcile(server: FakeApiServer) -> No
 
 
 async def test_quarantined_object_is_not_reconciled_until_fixed(server: FakeApiServer) -> None:
-    """When an object is quarantined, it should not be reconciled until it is fixed."""
+    """When an object fails the informer's validation and is therefore quarantined, the controller should not reconcile
+    it until a user fixes it.
+    """
     server.create(WEBSITES, website("bad", refresh="1"))
     runs = Runs()
     async with operating(server, runs, checks=[checks.duration("spec.refresh")]):
@@ -207,7 +213,9 @@ async def test_quarantined_object_is_not_reconciled_until_fixed(server: FakeApiS
 
 @pytest.mark.parametrize("refresh", ["1m", "1"], ids=["readable", "withheld"])
 async def test_finalize_is_repeated_until_it_is_done(server: FakeApiServer, refresh: str) -> None:
-    """When an object is being deleted, it should call `finalize` until that is done, even for a quarantined object."""
+    """When a finalizer's cleanup function returns a `Requeue`, the controller should keep the finalizer and call the
+    function again, even if the object is quarantined as invalid.
+    """
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
 
@@ -444,7 +452,9 @@ async def test_waiting_is_logged_once(server: FakeApiServer, caplog: pytest.LogC
 async def test_unseen_write_reopens_a_dead_watch(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, namespace: Any
 ) -> None:
-    """When a watch's connection is dead, the next reconcile should still see the previous write, without a relist."""
+    """When a reconcile's write does not reach the cache because the watch has silently stalled, the watch should be
+    reopened without a relist, so that the next reconcile sees the write.
+    """
     found: list[bool] = []
 
     async def generate(_obj: KubeObject, context: Context) -> None:
@@ -469,7 +479,9 @@ async def test_unseen_write_reopens_a_dead_watch(
 
 
 async def test_condition_is_updated_and_others_are_kept(server: FakeApiServer) -> None:
-    """When a condition is set, it should update its status and `observedGeneration`, and keep the other conditions."""
+    """When a reconcile sets the Ready condition again after a spec edit, `Context.patch_status` should update that
+    condition's status and observedGeneration, and leave other conditions unchanged.
+    """
     foreign = {
         "type": "Paid",
         "status": "True",
@@ -554,7 +566,9 @@ async def test_recreating_a_dependent_does_not_bypass_the_backoff(server: FakeAp
 
 
 async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServer) -> None:
-    """When a dependent gets another owner, it should reconcile both, matching them by UID whatever the API version."""
+    """When a ConfigMap's owner reference moves from one Website to another, both Websites should be reconciled. The
+    reference must have the Website's UID, but may name another API version.
+    """
     owners = {}
     for name in "ab":
         uid = server.create(WEBSITES, website(name))["metadata"]["uid"]
@@ -639,7 +653,9 @@ async def test_mapping_that_returns_a_string_is_reported(
 
 
 async def test_on_deleted_is_called_once_for_a_kind_that_owns_itself(server: FakeApiServer) -> None:
-    """When a controller owns and watches its own kind, it should call `on_deleted` once per deletion."""
+    """When a controller's own informer is also passed to `owns` and `watches`, deleting an object should call the
+    `on_deleted` callback only once.
+    """
     server.create(WEBSITES, website())
     gone: list[str] = []
 
@@ -655,8 +671,8 @@ async def test_on_deleted_is_called_once_for_a_kind_that_owns_itself(server: Fak
 
 
 async def test_retry_error_delay_replaces_the_backoff(server: FakeApiServer) -> None:
-    """When a reconcile raises RetryError with a delay, it should count a failure, and retry after that delay or a
-    change.
+    """When a reconcile raises `RetryError(delay=60)`, the controller should count a failure and retry after 60 s, or as
+    soon as the object changes.
     """
     server.create(WEBSITES, website())
     runs: list[tuple[int, int]] = []
@@ -703,7 +719,9 @@ async def test_on_deleted_is_called_before_a_recreated_object_is_reconciled(serv
 
 
 async def test_finalizer_removal_is_retried_after_a_404_for_the_resource(server: FakeApiServer) -> None:
-    """When a starting server responds with 404 for the whole resource, it should retry removing the finalizer."""
+    """When the patch that removes a finalizer gets a 404 because a starting API server does not serve the resource yet,
+    the controller should retry instead of assuming that the object is deleted.
+    """
     server.create(WEBSITES, website())
 
     async def finalize(_obj: KubeObject | QuarantinedObject, _context: Context) -> None:
@@ -736,8 +754,8 @@ async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: 
 async def test_late_delete_event_does_not_repeat_the_cleanup(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
 ) -> None:
-    """When a finalized object's DELETED event is late, it should not finalize it again. If the event is lost, the
-    repeat should log no error.
+    """When the DELETED watch event arrives late after a finalizer was removed, the cleanup function should not run
+    again. If the event never arrives, the function should run once more, with no error in the log.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", WEBSITES), faults.Drip(1000, chunk=10_000))
@@ -765,7 +783,9 @@ async def test_late_delete_event_does_not_repeat_the_cleanup(
 async def test_concurrently_removed_finalizer_is_not_restored(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When another client removes its finalizer during the cleanup, it should remove ours without restoring the other."""
+    """When another client removes its own finalizer while the controller's cleanup function runs, the controller should
+    not put that finalizer back, and the deletion should complete.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     names = ["example.test/other", "example.test/dns"]
     server.create(WEBSITES, {**website(), "metadata": {"name": "a", "namespace": "shop", "finalizers": names}})
@@ -908,8 +928,8 @@ async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeAp
 
 
 async def test_object_quarantined_during_its_cleanup_is_finalized(server: FakeApiServer) -> None:
-    """When an object becomes invalid during its cleanup, it should be finalized again as a `QuarantinedObject`, and be
-    deleted.
+    """When an object becomes invalid while its finalizer's cleanup function runs, the function should be called again
+    with a `QuarantinedObject` (the stand-in for an invalid object), and the deletion should complete.
     """
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
@@ -931,8 +951,8 @@ async def test_object_quarantined_during_its_cleanup_is_finalized(server: FakeAp
 
 
 async def test_objects_are_reconciled_after_an_etcd_restore(server: FakeApiServer) -> None:
-    """When the server is restored to an older state, it should recreate the dependents, although resource versions
-    repeat.
+    """When an etcd restore loses a Website's ConfigMap and rolls resourceVersions back, the controller should reconcile
+    the Website again and recreate the ConfigMap.
     """
     server.create(WEBSITES, website())
     before = server.resource_version
@@ -963,7 +983,9 @@ async def test_only_a_repeated_conflict_is_logged_as_an_error(
 
 
 async def test_gauges_add_up_managers_of_the_same_name(server: FakeApiServer) -> None:
-    """When two managers share a name and a registry, the gauges should show the sum of those that are running."""
+    """When two `Manager` instances share a name and a Prometheus registry, `informer_workers` and `informer_leader`
+    should show the sum over the managers that are still running.
+    """
     registry = CollectorRegistry()
     shared = {"options": InformerOptions(registry=registry)}
 
@@ -985,8 +1007,8 @@ async def test_gauges_add_up_managers_of_the_same_name(server: FakeApiServer) ->
 async def test_write_to_an_object_deleted_meanwhile_is_logged_at_info(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, bug: bool
 ) -> None:
-    """When an object is deleted during its reconcile, it should log a failed write at INFO, but another exception at
-    ERROR.
+    """When a reconcile's write fails because the object has just been deleted, the controller should log that at INFO.
+    An unrelated exception, such as a KeyError, should still be logged at ERROR.
     """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())

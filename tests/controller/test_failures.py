@@ -73,7 +73,9 @@ async def test_concurrent_status_patches_need_one_request_each(server):
 
 
 async def test_condition_message_is_truncated_and_sanitized(server):
-    """When a condition's message is too long and has a lone surrogate, it should truncate it and replace the surrogate."""
+    """When a condition's message is too long and is not valid Unicode, `Context.patch_status` should truncate it to
+    32,768 characters and replace the invalid character with "?".
+    """
     await once(
         server, lambda _, context: context.patch_status({}, Condition("Ready", False, "Down", "\udc80" + "é" * 40000))
     )
@@ -81,7 +83,9 @@ async def test_condition_message_is_truncated_and_sanitized(server):
 
 
 async def test_patch_of_a_recreated_object_raises_409(server):
-    """When the object was recreated, a patch should raise 409, although the server responds with 422."""
+    """When an object is deleted and recreated during its reconcile, `Context.patch` should report the server's 422 for
+    the wrong UID as a 409 that says the object was created again.
+    """
 
     async def act(_, context):
         server.delete(WEBSITES, "a", namespace="shop")
@@ -155,8 +159,8 @@ async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what
 @pytest.mark.parametrize("status", [409, 429, 500, 503])
 @pytest.mark.parametrize("seconds", [5, 60])
 async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
-    """When the server sends Retry-After, it should send no earlier write, even if the object is edited and the error is
-    wrapped.
+    """When an apply is rejected with a Retry-After header, the next attempt should wait for that delay. Neither an edit
+    of the object nor re-raising the error as RetryError should shorten the wait.
     """
     server.faults.add(match("patch"), faults.status_answer(status, "Busy", "later", retry_after=seconds))
     failures = []

@@ -74,8 +74,8 @@ async def test_cleanup_sees_the_last_spec(server):
 
 @pytest.mark.parametrize(("remover", "expected"), [("the reconcile", []), ("another client", [NAME])])
 async def test_only_another_clients_removal_bypasses_changed(server, remover, expected):
-    """When the finalizer is removed during a reconcile and `changed` compares only the spec, the controller should
-    restore the finalizer unless that reconcile removed it.
+    """When another client removes the controller's finalizer during a reconcile, it should be restored, although the
+    update filter `changed` compares only the spec. If the reconcile itself removed it, it should stay removed.
     """
     server.create(WEBSITES, website())
     removals = [{"metadata": {"finalizers": None}}]

@@ -101,7 +101,9 @@ async def test_forbidden_informer_blocks_only_its_own_controller(
 
 
 async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server: FakeApiServer) -> None:
-    """When the mapping function of `watches` reads an unsynced namespace, the change should still trigger a reconcile."""
+    """When a ConfigMap is created and the mapping function of `Controller.watches` reads a cache in which one namespace
+    has not synced, the Website in the synced namespace should still be reconciled.
+    """
     server.forbid(WEBSITES, namespace="b")
     runs = Calls()
     async with managing(server.api_client()) as manager:
@@ -115,8 +117,8 @@ async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server:
 
 @pytest.mark.parametrize("end", ["synced", "removed"])
 async def test_keys_of_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
-    """When a namespace is added to a controller's informer and to the slower informer of its dependents, objects there
-    should be reconciled only after the slower informer has synced or removed that namespace.
+    """When a namespace is added to both the Website informer and a slower informer of owned ConfigMaps, its Websites
+    should not be reconciled until the ConfigMap informer has synced that namespace or stopped watching it.
     """
     server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
     runs = Calls()
@@ -187,7 +189,9 @@ async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
 async def test_failed_relist_delays_only_the_reconciles_that_need_it(
     server: FakeApiServer, status: int, part: str
 ) -> None:
-    """When a new leader cannot relist one cache, it should delay only the reconciles that need it, for a limited time."""
+    """When a newly elected leader refreshes its caches and the LIST for one namespace keeps failing, the other
+    namespace should be reconciled without waiting. The failing namespace should follow after a timeout.
+    """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 5}})
     runs = Calls()
     async with managing(server.api_client(), elect=True) as manager:
@@ -224,8 +228,8 @@ async def test_a_synced_standby_goes_first(server: FakeApiServer, offset: float)
 async def test_reconcile_that_reads_an_unsynced_cache_is_retried(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a reconcile reads an unsynced cache, it should be retried without an error in the log, and never see the
-    cache empty.
+    """When a reconcile reads the lister of an informer that has not synced, the reconcile should be retried later
+    instead of seeing an empty cache. No error should be logged.
     """
     server.create(CONFIG_MAPS, named("a/c"))
     server.forbid(CONFIG_MAPS)

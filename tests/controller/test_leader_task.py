@@ -41,8 +41,8 @@ async def test_task_starts_after_the_sync_and_is_not_restarted_if_it_returns(ser
 
 
 async def test_failed_task_is_restarted_with_backoff(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a task keeps failing, it should restart with exponential backoff and one traceback, both reset after a long
-    healthy period.
+    """When a function registered with `Manager.task` keeps failing, it should be restarted with exponential backoff and
+    log only one traceback. A failure after a healthy hour should count as the first again.
     """
     clock, starts = asyncio.get_running_loop().time, []
     errors = [OSError("a"), asyncio.CancelledError(), OSError("c"), RetryError("d", delay=30), OSError("after an hour")]
@@ -96,7 +96,9 @@ async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
 async def test_task_must_be_a_coroutine_function_without_arguments(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a task needs an argument, it should be rejected. A synchronous task should be called once and reported."""
+    """When `Manager.task` gets a function that requires an argument, it should raise TypeError. A synchronous function
+    should be called only once, and the log should say that it needs `async def`.
+    """
     calls: list[int] = []
     async with managing(server.api_client()) as manager:
         with pytest.raises(TypeError, match="0 positional"):
@@ -141,7 +143,9 @@ async def test_leads_can_be_assigned() -> None:
 
 
 async def test_api_is_usable_once_the_manager_has_a_client(server: FakeApiServer) -> None:
-    """When `manager.api` is read, it should work with the client's API classes, or raise if there is no client yet."""
+    """When a `Manager` is running, `manager.api` should work as the client in `CoreV1Api(manager.api)`. Reading it
+    before the manager has created its client should raise RuntimeError.
+    """
     with pytest.raises(RuntimeError, match="async with"):
         _ = Manager("test", leader_election=False).api
     server.create(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"a": "b"}})
@@ -150,5 +154,5 @@ async def test_api_is_usable_once_the_manager_has_a_client(server: FakeApiServer
 
 
 def test_version_equals_that_of_the_installed_package() -> None:
-    """When a program asks for the version, it should get that of the installed package."""
+    """When `informer.__version__` is read, it should equal the version of the installed kube-informer package."""
     assert informer.__version__ == version("kube-informer")

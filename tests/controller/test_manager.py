@@ -211,7 +211,9 @@ async def test_signal_stops_every_manager_in_the_process(server: FakeApiServer) 
 async def test_endpoints_report_the_state_of_informers_and_controllers(
     server: FakeApiServer, unused_tcp_port: int
 ) -> None:
-    """When the probes and metrics are requested, they should reflect unsynced informers, and active or stuck workers."""
+    """When a `Manager` serves its HTTP endpoints, /readyz should fail until the informers have synced, /metrics should
+    count active workers, and /livez should fail once every worker is stuck.
+    """
     server.create(WEBSITES, website())
     url = f"http://127.0.0.1:{unused_tcp_port}"
 
@@ -284,7 +286,9 @@ async def test_event_of_an_earlier_process_is_incremented(server: FakeApiServer)
 
 
 async def test_quarantined_object_gets_an_event_with_the_fix(server: FakeApiServer) -> None:
-    """When an object is quarantined, it should get an Event with the command that fixes it."""
+    """When an object is quarantined because a field is invalid, the manager should record an `Unreadable` Event on it,
+    with the `kubectl patch` command that fixes the field.
+    """
     server.create(WEBSITES, website(refresh="1"))
     async with operating(server, nothing, checks=[checks.duration("spec.refresh")]):
         await asyncio.sleep(15)
@@ -388,8 +392,8 @@ async def test_each_object_is_reconciled_by_exactly_one_shard(server: FakeApiSer
 
 
 async def test_shard_is_rejected_as_a_trigger_or_with_leader_election(server: FakeApiServer) -> None:
-    """When a sharded informer is passed to `owns` or `watches`, or used with leader election, it should raise
-    ValueError.
+    """When an informer has `shard=` and so caches only a share of the objects, passing it to `owns` or `watches` should
+    raise ValueError. So should creating a controller for it under leader election.
     """
     shard = Shard(0, 2)
 
@@ -514,7 +518,9 @@ async def test_start_propagates_its_failure_or_cancellation(server: FakeApiServe
 
 
 async def test_failure_after_a_cancelled_start_is_not_fatal(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When startup fails after `start` was cancelled, it should not call `on_fatal`."""
+    """When `Manager.start` is cancelled and startup then fails because the port is in use, `stop` should raise that
+    error. The `on_fatal` callback, which by default ends the process, should not be called.
+    """
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         reasons: list[str] = []
         manager = Manager(
@@ -551,7 +557,9 @@ async def test_sigterm_cancels_a_pending_start(monkeypatch: pytest.MonkeyPatch) 
 
 
 async def test_failure_after_start_calls_on_fatal(server: FakeApiServer) -> None:
-    """When a manager fails after `start`, it should call `on_fatal`, because nothing awaits it."""
+    """When a manager runs in the background after `Manager.start` and loses its Lease, it should call the `on_fatal`
+    callback, because no caller is waiting to receive the exception.
+    """
     reasons: list[str] = []
     async with server.api_client() as api:
         manager = Manager(
@@ -584,7 +592,9 @@ def cancel_a_task(name: str) -> None:
 
 
 async def test_reconcile_that_ignores_cancellation_is_fatal(server: FakeApiServer) -> None:
-    """When a reconcile ignores its cancellation at shutdown, it should call `on_fatal` and not release the Lease."""
+    """When a reconcile ignores its cancellation at shutdown, the manager should keep the Lease and call `on_fatal`, the
+    callback that by default ends the process.
+    """
     server.create(WEBSITES, website())
     done, reasons = asyncio.Event(), list[str]()
 

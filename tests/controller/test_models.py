@@ -58,7 +58,9 @@ def manager_of(api: Any) -> Manager:
 
 
 async def test_readers_get_instances(server: FakeApiServer) -> None:
-    """When an informer has a model, it should return instances from every kind of read, and quarantine invalid objects."""
+    """When an informer has `model=SomeClass`, its lister, indexes, handlers and `changes()` should all deliver
+    instances of that class. Invalid objects should be quarantined (left out of the lister's results).
+    """
     server.create(WEBSITES, website("a", refreshPeriod="10m"))
     server.create(WEBSITES, website("b", refreshPeriod="1"))
     server.create(WEBSITES, website("c", size="big"))
@@ -168,7 +170,9 @@ async def test_model_changes_neither_calls_nor_requests(selector: str) -> None:
 
 
 async def test_each_reconcile_gets_its_own_instance(server: FakeApiServer) -> None:
-    """When a reconcile modifies its instance, it should affect neither the cache nor the next reconcile."""
+    """When a reconcile mutates the typed object (`model=`) that it received, neither the cache nor the next reconcile
+    should see the change.
+    """
     server.create(WEBSITES, website(extra=1))
     seen: list[tuple[str, KubeObject]] = []
 
@@ -192,7 +196,9 @@ async def test_each_reconcile_gets_its_own_instance(server: FakeApiServer) -> No
 
 
 async def test_context_object_raises_for_a_quarantined_object(server: FakeApiServer) -> None:
-    """When a quarantined object is finalized, `context.object` should raise QuarantinedError."""
+    """When a finalizer runs for an object that is quarantined because it does not fit the informer's model, reading
+    `context.object` should raise QuarantinedError.
+    """
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", "finalizers": ["a.test/f"]}})
     server.delete(WEBSITES, "a", namespace="shop")
     seen = []
@@ -212,8 +218,8 @@ async def test_context_object_raises_for_a_quarantined_object(server: FakeApiSer
 
 
 async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: FakeApiServer) -> None:
-    """When a time-dependent validator rejects an object that it had accepted, it should reconcile a copy of the cached
-    instance.
+    """When a model class accepted an object at caching time but would reject it now, as an expiry check might, the
+    object should still be reconciled, using a copy of the cached instance.
     """
     server.create(WEBSITES, website())
     expired, seen = False, []
@@ -243,9 +249,8 @@ async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: Fa
 
 
 async def test_error_about_decode_recommends_a_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a controller gets an informer whose `decode` function returns something other than a KubeObject, such as a
-    string, the error should recommend `model=`. For the controller's own informer, a declared return type should be
-    enough to raise at registration.
+    """When a controller is given an informer whose `decode` function returns, for example, a string instead of a
+    KubeObject, the error should recommend `model=`. It is raised by `Manager.controller`, and logged for `owns`.
     """
 
     def name_of(obj: KubeObject) -> str:
@@ -337,7 +342,9 @@ async def test_write_only_class_is_encoded_like_the_model(server: FakeApiServer)
 
 
 async def test_metadata_only_instances_keep_their_kind(server: FakeApiServer) -> None:
-    """When a model declares its kind and the server sends only metadata, the objects should still be of that kind."""
+    """When an informer has `metadata_only=True`, its model instances should have the real apiVersion and kind, such as
+    Website, and not PartialObjectMetadata.
+    """
     model = make("attrs", api_version=(str, REQUIRED), kind=(Literal["Website"], REQUIRED))
     server.create(WEBSITES, website())
     async with server.api_client() as api, InformerFactory(api) as factory:

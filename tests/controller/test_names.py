@@ -17,7 +17,9 @@ NO_FIELD_MANAGER = ["a" * 129, "é" * 65, "websites\n", "a\tb", "a\u00a0b"]
     [*((name, True) for name in NO_LEASE + NO_FIELD_MANAGER), *((name, False) for name in NO_FIELD_MANAGER)],
 )
 def test_invalid_name_is_rejected_with_a_valid_suggestion(name: str, elects: bool) -> None:
-    """When the server would reject a name, `Manager()` should reject it and suggest a valid one."""
+    """When an operator's name is not valid as a field manager or, with leader election, as a Lease name, `Manager()`
+    should raise a ValueError that suggests a valid name.
+    """
     with pytest.raises(ValueError, match="; try '") as caught:
         Manager(name, leader_election=elects)
     assert repr(name) in str(caught.value)

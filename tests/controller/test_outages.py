@@ -58,7 +58,7 @@ async def test_reconciles_resume_soon_after_an_outage(
     server: FakeApiServer, replicas: int, outage: int, refusals: int
 ) -> None:
     """When an API server outage ends, the operator should reconcile within 10 s, even if each informer's first request
-    still fails. A lone replica has restarted, so it may take 15 s more for its old Lease to expire.
+    still fails. A single replica gets 15 s more, because it has restarted and must wait for its old Lease to expire.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.

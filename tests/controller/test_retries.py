@@ -69,7 +69,9 @@ async def test_own_edit_does_not_shorten_a_requested_delay(server):
 
 @pytest.mark.parametrize("error", [ConnectionError(), RetryError()], ids=repr)
 async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
-    """When an edit interrupts a long delay and that reconcile fails, it should be retried with the ordinary backoff."""
+    """When a reconcile raises `RetryError(delay=3600)` and an edit triggers another reconcile that also fails, the next
+    retry should use the normal backoff instead of waiting an hour.
+    """
     reconcile = AsyncMock(side_effect=[RetryError(delay=3600), error, None])
     async with operating(server, reconcile):
         await asyncio.sleep(10)
@@ -80,7 +82,9 @@ async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
 
 @pytest.mark.parametrize("event", ["recreated", "terminating"])
 async def test_failure_count_restarts(server, event):
-    """When a failing object is recreated or its deletion begins, it should start with the shortest backoff."""
+    """When an object whose reconciles keep failing is recreated or starts terminating, its failure count, which
+    determines the backoff, should restart at zero.
+    """
     failures = []
 
     async def fail(_site, context):

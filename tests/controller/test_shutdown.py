@@ -16,7 +16,9 @@ from tests.controller.operating import LEASES, WEBSITES, operating, website
 
 @pytest.mark.parametrize("renew_deadline", [10, 100])
 async def test_unreleased_lease_does_not_end_the_process(server, renew_deadline):
-    """When an idle leader is cancelled and cannot release its Lease, it should stop soon and without `on_fatal`."""
+    """When `Manager.run` is cancelled on an idle leader and the server does not respond to the Lease release, `run`
+    should end within 11 s without calling `on_fatal`, which by default ends the process.
+    """
     fatal = []
     options = InformerOptions(registry=CollectorRegistry())
     async with server.api_client() as api:
@@ -80,7 +82,9 @@ async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
 
 
 async def test_shutdown_succeeds_just_as_the_wait_for_the_caches_times_out(server):
-    """When a shutdown begins just as the wait for an unseen write times out, it should raise no error."""
+    """When a controller is shut down at the very moment that its 10 s wait for a write to reach the cache times out,
+    the shutdown should raise no error.
+    """
     loop = asyncio.get_running_loop()
     has_shut_down = asyncio.Event()
 

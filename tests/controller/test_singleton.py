@@ -140,7 +140,9 @@ async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> Non
 
 
 async def test_invalid_singleton_is_rejected_at_registration(server: FakeApiServer) -> None:
-    """When a singleton's name, function, timeout or informer is invalid, it should raise at once."""
+    """When `Manager.singleton` (a reconcile loop that is tied to no object) gets a duplicate name, a function with the
+    wrong signature, a zero timeout or a sharded informer to watch, it should raise at once.
+    """
     async with managing(server.api_client()) as manager:
         singleton = manager.singleton(Passes(), name="a/b")
         with pytest.raises(ValueError, match="already has a controller named 'a/b'"):

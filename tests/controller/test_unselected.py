@@ -42,8 +42,8 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
 async def test_unselected_object_gets_a_warning_by_default(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object that has the controller's finalizer stops matching the label selector, it should not be finalized
-    by default. One warning and one Event should suggest `unselected=True`.
+    """When an object with the controller's finalizer stops matching the label selector and is later deleted, its
+    cleanup should not run by default. One warning and one Event should suggest the finalizer option `unselected=True`.
     """
     for name in ("w", "freed", "deleted"):
         create(server, name)
@@ -105,7 +105,9 @@ async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServe
 
 @pytest.mark.parametrize("namespace", ["a", ["a", "b"]], ids=str)
 async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServer, namespace: Any) -> None:
-    """When objects belong to another shard or to a namespace that is not watched, it should not finalize them."""
+    """When a finalizer has `unselected=True`, so that it also cleans up objects outside the label selector, it should
+    still ignore objects in another replica's shard or in an unwatched namespace.
+    """
     shard, calls = Shard(0, 2), Calls()
     keys = [f"{where}/w{number}" for where in "abcd" for number in range(12)]
     uids = {key: server.create(WEBSITES, named(key, finalizers=[FINALIZER]))["metadata"]["uid"] for key in keys}
@@ -168,8 +170,8 @@ async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(ser
 
 
 async def test_object_that_was_never_valid_is_finalized_after_it_is_unselected(server: FakeApiServer) -> None:
-    """When an object that is invalid since startup loses its label and is deleted, it should be finalized, but not
-    passed to `on_deleted`.
+    """When an object that has always been invalid leaves the label selector and is then deleted, a finalizer with
+    `unselected=True` should still clean it up. The `on_deleted` callback should not be called.
     """
     server.create(WEBSITES, named("a/w", labels={"ours": "yes"}, finalizers=[FINALIZER]) | {"spec": {"timeout": "1"}})
     finalized = Calls()

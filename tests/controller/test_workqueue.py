@@ -211,7 +211,9 @@ async def test_key_added_during_a_failure_is_due_at_once() -> None:
 
 
 async def test_early_success_cancels_the_retry() -> None:
-    """When a failing key is added early and succeeds, it should cancel the retry and reset the backoff."""
+    """When a key that is waiting for a retry is added to the `WorkQueue` again and that attempt succeeds, the queue
+    should cancel the pending retry and reset the key's backoff.
+    """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     for _ in range(3):
@@ -249,7 +251,9 @@ async def test_a_busy_object_does_not_push_its_backoff_up() -> None:
 
 
 async def test_keys_are_ordered_by_priority_and_then_by_arrival() -> None:
-    """When keys have priorities, the highest should go first, and within one the key that came first."""
+    """When the keys in a `WorkQueue` have different priorities, `get` should return the highest priority first, and
+    keys of equal priority in order of arrival.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("late", after=1)
     for key, priority in [("old", -100), ("a", 0), ("b", 0), ("old2", -100), ("c", 0)]:
@@ -274,7 +278,9 @@ async def test_raised_key_goes_to_the_back_of_its_new_priority() -> None:
 
 @pytest.mark.parametrize("result", [ERROR, Requeue.NOW, Requeue.after(60)])
 async def test_requeued_key_keeps_its_priority(result: Requeue | BaseException) -> None:
-    """When a result requeues a key, it should keep the key's priority."""
+    """When a worker passes an error or a `Requeue` to `WorkQueue.done`, the key should be queued again with its
+    original priority.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", priority=-100)
     await work(queue, result)
@@ -342,7 +348,9 @@ async def test_done_rejects_a_released_or_foreign_item() -> None:
 
 @pytest.mark.parametrize("result", [5.0, True, "later", RuntimeError])
 async def test_done_rejects_a_result_of_the_wrong_type(result: Any) -> None:
-    """When a result has the wrong type, it should raise TypeError and keep the key reserved."""
+    """When `WorkQueue.done` gets a result that is not a `Requeue`, an exception or None, it should raise TypeError, and
+    still accept a correct call for the same item.
+    """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     item = await take(queue)
@@ -376,7 +384,9 @@ async def test_a_healthy_key_takes_no_memory() -> None:
 
 
 async def test_cancelled_delays_take_no_memory() -> None:
-    """When a key is delayed and taken again and again, the queue should not grow."""
+    """When a key is requeued with a delay and then processed early 10,000 times, the cancelled delays should not
+    accumulate in the `WorkQueue`.
+    """
     queue: WorkQueue[str] = WorkQueue()
     for _ in range(10_000):
         queue.add("a")
@@ -418,7 +428,9 @@ async def test_shut_down_discards_waiting_keys() -> None:
 
 
 async def test_busy_workers_do_not_starve_the_event_loop() -> None:
-    """When workers await nothing but `get`, it should still yield to the event loop every few milliseconds."""
+    """When workers drain a long `WorkQueue` without awaiting anything else, `get` should regularly yield to the event
+    loop, so that other tasks can run.
+    """
     queue: WorkQueue[int] = WorkQueue()
     milliseconds = itertools.count()  # one for each look at the clock
     queue._time_slice = TimeSlice(0.005, clock=lambda: next(milliseconds) / 1000)
@@ -455,7 +467,9 @@ async def test_due_keys_are_moved_in_batches() -> None:
 
 
 async def test_add_from_another_thread_raises_with_the_fix() -> None:
-    """When another thread calls `add`, it should raise and recommend `call_soon_threadsafe`, which works."""
+    """When `WorkQueue.add` is called from another thread, it should raise a RuntimeError that recommends
+    `call_soon_threadsafe`. Following that advice should add the key.
+    """
     queue: WorkQueue[str] = WorkQueue()
     with pytest.raises(RuntimeError, match="call_soon_threadsafe"):
         await asyncio.to_thread(queue.add, "a")
@@ -466,7 +480,9 @@ async def test_add_from_another_thread_raises_with_the_fix() -> None:
 
 @pytest.mark.parametrize("after", [math.nan, math.inf, -math.inf])
 async def test_delay_must_be_finite_but_may_be_negative(after: float) -> None:
-    """When a delay is not finite, it should raise ValueError. A negative delay should make the key due at once."""
+    """When `WorkQueue.add` gets a delay of NaN or infinity, it should raise ValueError. With a negative delay, it
+    should queue the key at once.
+    """
     queue: WorkQueue[str] = WorkQueue()
     with pytest.raises(ValueError, match="finite number of seconds"):
         queue.add("a", after=after)
@@ -486,6 +502,6 @@ def test_invalid_backoff_is_rejected(wrong: dict[str, float]) -> None:
 
 
 def test_module_doctest_passes() -> None:
-    """When the module's example is run, it should print what it says."""
+    """When the examples in the docstrings of `workqueue` are run with doctest, they should pass."""
     assert doctest.testmod(workqueue).failed == 0
     assert doctest.testmod(workqueue).attempted > 0

@@ -16,8 +16,8 @@ from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, op
 @pytest.mark.long
 @pytest.mark.real_time
 async def test_fatal_reason_names_the_blocking_reconcile() -> None:
-    """When a reconcile blocks the event loop until `on_fatal` is called, it should name the reconcile, its function and
-    the fix.
+    """When a reconcile blocks the event loop for so long that the Lease is lost, the message passed to the `on_fatal`
+    callback should name the object and the blocking function, and suggest `asyncio.to_thread`.
     """
     reasons: list[str] = []
     ended = threading.Event()
@@ -42,7 +42,9 @@ async def test_fatal_reason_names_the_blocking_reconcile() -> None:
 
 
 async def test_outage_is_not_blamed_on_a_blocked_loop() -> None:
-    """When the loop was blocked once without harm, and later the server goes away, the error should not blame the loop."""
+    """When the Lease is lost in an API server outage, the NotLeaderError should not blame a blocked event loop, even if
+    the loop was briefly blocked earlier.
+    """
     async with FakeApiServer([LEASES]) as server, server.api_client() as api:
         with pytest.raises(NotLeaderError) as raised:
             async with LeaderElector(api, "test").lead():

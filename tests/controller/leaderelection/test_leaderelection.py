@@ -153,7 +153,9 @@ async def test_renewals_keep_the_labels_of_the_lease(server: FakeApiServer, api:
 @pytest.mark.long
 @pytest.mark.parametrize("renewing", [True, False])
 async def test_standby_waits_for_the_holders_lease_duration(server: FakeApiServer, api: Any, renewing: bool) -> None:
-    """When another process holds the Lease, it should wait for that holder's duration after the last renewal."""
+    """When another process holds the Lease with a leaseDurationSeconds of 30, a standby should take over only 30 s
+    after it last saw a renewal.
+    """
     hold(server, seconds=30)
     start = now()
     async with candidates(api) as [standby]:
@@ -203,7 +205,9 @@ async def test_leader_survives_renewal_failures_within_the_deadline(
 
 
 async def test_outage_cancels_the_block_at_the_renew_deadline(server: FakeApiServer, api: Any) -> None:
-    """When no renewal succeeds before the deadline, it should cancel the `lead` block and let the Lease expire."""
+    """When no Lease renewal succeeds before the renew deadline, `LeaderElector` should cancel the body of `async with
+    elector.lead()`, raise NotLeaderError, and leave the Lease to expire.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         [*_, renewal] = server.requests
@@ -233,7 +237,9 @@ async def slow_answer(exchange: faults.Exchange, proceed: faults.Proceed) -> Non
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["held", "dropped", "answers lost", "refused"])
 async def test_leader_survives_a_stall_that_ends_before_the_deadline(server: FakeApiServer, kind: str) -> None:
-    """When the server stalls at any moment, and is back just before the renew deadline or sooner, the leader should stay."""
+    """When Lease requests hang or fail for several seconds but the server recovers before the renew deadline, however
+    narrowly, `LeaderElector` should remain the leader.
+    """
 
     async def stall(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
         fault = {
@@ -258,7 +264,9 @@ async def test_leader_survives_a_stall_that_ends_before_the_deadline(server: Fak
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [faults.Delay(2.5), faults.Delay(4.5), slow_answer], ids=["2.5", "4.5", "answer"])
 async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, api: Any, fault: faults.Fault) -> None:
-    """When every request takes longer than `retry_period`, overlapping attempts should not get in each other's way."""
+    """When every Lease request takes longer than `retry_period`, so that renewal attempts overlap, `LeaderElector`
+    should remain the leader.
+    """
     async with LeaderElector(api, "operator").lead() as leadership:
         rule = server.faults.add(match(resource=LEASES), fault, times=None)
         await asyncio.sleep(40)
@@ -270,8 +278,8 @@ async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, 
 async def test_response_just_before_the_deadline_renews_the_lease(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When only the first renewal attempt gets a response, just before the deadline, it should stay the leader and log
-    the delay once.
+    """When a Lease renewal gets its response just before the renew deadline and all retries hang, `LeaderElector`
+    should remain the leader and log the delay once.
     """
     async with LeaderElector(api, "operator").lead() as leadership:
         server.faults.add(match("update", LEASES), faults.Delay(7.9))
@@ -306,7 +314,9 @@ async def test_rejected_renewals_cause_few_requests_and_log_lines(
 
 
 async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiServer, api: Any) -> None:
-    """When the response to the last renewal was slow, it should count the deadline from when the request was sent."""
+    """When the last successful Lease renewal had a slow response, the leader should step down 10 s (the renew deadline)
+    after it sent that request, and not 10 s after the response.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         server.faults.add(match("update", LEASES), slow_answer)
@@ -318,7 +328,9 @@ async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiSer
 
 
 async def test_standby_counts_the_duration_from_the_response(server: FakeApiServer, api: Any) -> None:
-    """When a standby's first read of the Lease is slow, it should count the Lease's duration from the response."""
+    """When a standby's first GET of another replica's Lease takes 4 s, the standby should wait a full lease duration
+    from the response, and not from the request, before it takes over.
+    """
     hold(server)
     server.faults.add(match("get", LEASES), faults.Delay(4))
     start = now()
@@ -329,8 +341,8 @@ async def test_standby_counts_the_duration_from_the_response(server: FakeApiServ
 
 
 async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> None:
-    """When the `lead` block was cancelled at the deadline, it should let the Lease expire, because threads may still
-    write.
+    """When a leader misses its renew deadline, it should leave the Lease to expire instead of releasing it, because the
+    program's threads may still be writing.
     """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
@@ -475,7 +487,9 @@ async def test_cancelled_candidate_does_not_leave_the_lease_held(server: FakeApi
 
 
 async def test_lease_is_released_despite_a_late_renewal() -> None:
-    """When a cancelled renewal arrives just before the release, the lease should be released all the same."""
+    """When a leader is stepping down and a delayed renewal reaches the server between its final read and update of the
+    Lease, `LeaderElector` should still release the Lease.
+    """
     server = Server(World(), random.Random(0))
     under_way: list[Any] = []
 
@@ -539,7 +553,9 @@ async def test_check_raises_after_the_loop_was_blocked_past_the_deadline(server:
 
 
 async def test_check_raises_after_the_block_has_ended(server: FakeApiServer, api: Any) -> None:
-    """When `check` is called, it should pass inside the `lead` block, even in a thread, and raise afterwards."""
+    """When `leadership.check()` is called inside `async with elector.lead()`, even from another thread, it should
+    return normally. After that block, it should raise NotLeaderError.
+    """
     async with LeaderElector(api, "operator").lead() as leadership:
         await asyncio.to_thread(leadership.check)
     with pytest.raises(NotLeaderError, match="given back"):
@@ -550,7 +566,9 @@ async def test_check_raises_after_the_block_has_ended(server: FakeApiServer, api
 async def test_lost_lease_is_raised_despite_a_swallowed_cancellation(
     server: FakeApiServer, api: Any, error: Exception | None
 ) -> None:
-    """When the `lead` block swallows its cancellation or raises another error, it should still raise NotLeaderError."""
+    """When the Lease is lost, `async with elector.lead()` should raise NotLeaderError, even if its body swallows the
+    cancellation or raises a different error.
+    """
     with pytest.raises(NotLeaderError) as caught:
         async with LeaderElector(api, "operator").lead():
             await server.stop()
@@ -669,7 +687,9 @@ def block_with_the_log(until: threading.Event) -> None:
 async def test_blocked_leader_calls_on_fatal_before_the_lease_expires(
     server: FakeApiServer, blocking: Callable[[threading.Event], None]
 ) -> None:
-    """When the `lead` block blocks the event loop, it should call `on_fatal` before a standby can take over."""
+    """When the leader blocks the event loop and so cannot renew its Lease, `LeaderElector` should call `on_fatal`,
+    which by default ends the process, before a standby could take over.
+    """
     ended, reasons = threading.Event(), []
 
     def on_fatal(reason: str) -> None:
@@ -709,7 +729,7 @@ asyncio.run(main())
 
 
 def test_module_doctest_passes() -> None:
-    """When the module's example is run, it should print what it says."""
+    """When the examples in the docstrings of `leaderelection` are run with doctest, they should pass."""
     assert doctest.testmod(leaderelection).failed == 0
     assert doctest.testmod(leaderelection).attempted > 0
 
@@ -749,8 +769,8 @@ async def test_suspension_past_the_deadline_ends_the_leadership(
 async def test_short_suspension_only_counts_toward_the_deadline(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the wall clock jumps or the machine is briefly suspended, it should stay the leader, but count the
-    suspension toward the deadline.
+    """When the wall clock jumps and the leader's machine sleeps for 5 s, `LeaderElector` should remain the leader. If
+    renewals are failing, the time asleep should count toward the renew deadline.
     """
     async with candidates(api) as [leader]:
         await asyncio.sleep(1)

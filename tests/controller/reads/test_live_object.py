@@ -72,7 +72,9 @@ def _objects(server):
 
 
 async def test_get_sends_one_request_even_for_a_cached_object(server):
-    """When an object is read, it should cost one GET even if it is cached, and the role should allow that."""
+    """When `Context.get` reads an object, it should send one GET even if the object is cached. The RBAC Role that the
+    fake server generates from the requests should then include `get`.
+    """
     async with stepping(server, owning()) as step:
         found = await step(lambda context: context.get(CONFIG_MAPS, "c"))
         assert (found.to_dict(), step.requests) == (server.get(CONFIG_MAPS, "c", namespace="shop"), "get")
@@ -82,7 +84,9 @@ async def test_get_sends_one_request_even_for_a_cached_object(server):
 
 
 async def test_get_reads_other_namespaces_and_cluster_scoped_objects(server):
-    """When the object is in another namespace or in none, it should be found there."""
+    """When `Context.get` is asked for a ConfigMap in another namespace or for a cluster-scoped Node, it should return
+    that object.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="other"))
     server.create(NODES, {"metadata": {"name": "n"}})
     async with stepping(server) as step:
@@ -92,7 +96,9 @@ async def test_get_reads_other_namespaces_and_cluster_scoped_objects(server):
 
 @pytest.mark.parametrize("model", [Texts, V1ConfigMap])
 async def test_get_returns_an_instance_of_the_model(server, model):
-    """When a model is given, it should return an instance."""
+    """When `Context.get` is given a class as `model=`, such as V1ConfigMap, it should return the object as an instance
+    of that class.
+    """
     async with stepping(server) as step:
         found = await step(lambda context: context.get(CONFIG_MAPS, "c", model=model))
     assert (type(found), found.metadata.name, found.data) == (model, "c", {"a": "b"})
@@ -122,7 +128,9 @@ async def test_inconclusive_response_raises_instead_of_returning_none(server, an
 
 
 async def test_invalid_object_raises_quarantined_error(server):
-    """When the object does not match its model, it should raise QuarantinedError with the field and a fix."""
+    """When an object does not fit the class in `Context.get(model=...)`, the call should raise a QuarantinedError that
+    names the invalid field and offers a `kubectl patch` command.
+    """
     async with stepping(server) as step:
         with pytest.raises(QuarantinedError, match=r'shop/c exists but is quarantined: data\.a is "b"') as caught:
             await step(lambda context: context.get(CONFIG_MAPS, "c", model=Numbers))
@@ -132,7 +140,9 @@ async def test_invalid_object_raises_quarantined_error(server):
 @pytest.mark.parametrize("resource", [SECRETS, VAULTS], ids=str)
 @pytest.mark.parametrize("model", [Numbers, PydanticNumbers, Validated, "corrupt", "error page"], ids=str)
 async def test_errors_contain_no_sensitive_values(server, caplog, resource, model):
-    """When reading a sensitive object fails, neither the exception nor the log should contain one of its values."""
+    """When `Context.get` fails for a Secret or another resource marked as sensitive, neither the exception nor the log
+    should contain the object's data.
+    """
     caplog.set_level(logging.DEBUG)
     encoded = base64.b64encode(PASSWORD.encode()).decode()
     metadata = {"name": "s", "namespace": "shop", "annotations": {"last-applied": PASSWORD}}
@@ -185,7 +195,9 @@ async def test_invalid_argument_raises_without_a_request(server, resource, name,
 
 
 async def test_edited_instance_keeps_unmodelled_fields_of_list_items(server):
-    """When an instance is edited and written back, list items should keep the fields that the model lacks."""
+    """When a typed object from `Context.get(model=...)` is edited and passed to `patch_object`, its list items should
+    keep the stored fields that their class does not declare.
+    """
     parts = [{"name": "a", "size": 1, "colour": "red"}]
     server.create(WIDGETS, {"metadata": {"name": "w", "namespace": "shop"}, "spec": {"parts": parts}})
 
@@ -199,7 +211,9 @@ async def test_edited_instance_keeps_unmodelled_fields_of_list_items(server):
 
 
 async def test_earlier_get_does_not_make_a_patch_a_noop(server):
-    """When an object changes after it was read, a patch back to the value that was read should still be sent."""
+    """When another client changes a value after `Context.get` has read it, a patch that restores the old value should
+    be sent, and not skipped as a no-op.
+    """
 
     async def restore(context):
         await context.get(CONFIG_MAPS, "c")

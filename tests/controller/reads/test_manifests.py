@@ -38,7 +38,9 @@ async def gadgets_or_error(context):
 
 
 async def test_kinds_of_one_api_version_share_a_discovery_request(server):
-    """When several reconciles ask for kinds of one API version, it should return their resources with one request."""
+    """When separate reconciles call `Context.resource_for` with a Node, a Secret and a ConfigMap manifest, one
+    discovery request to /api/v1 should serve all three lookups.
+    """
     manifests = [{"apiVersion": "v1", "kind": kind} for kind in ("Node", "Secret")]
     manifests.append(V1ConfigMap(api_version="v1", kind="ConfigMap"))
     async with stepping(server) as step:
@@ -50,7 +52,9 @@ async def test_kinds_of_one_api_version_share_a_discovery_request(server):
 
 @pytest.mark.parametrize("fault", [faults.Pass(), faults.status_answer(503, "ServiceUnavailable", "down")])
 async def test_failed_discovery_is_rate_limited(server, fault):
-    """When a kind is missing or discovery fails, 2,000 calls in 20 seconds should send 4 requests, and then recover."""
+    """When a kind is not served or discovery is down, 2,000 calls of `Context.resource_for` in 20 s should send only
+    four discovery requests. Once the kind is available, the lookup should succeed.
+    """
     server.faults.add(DISCOVERY, fault, times=None)
 
     async def ask(context):
@@ -71,7 +75,9 @@ async def test_failed_discovery_is_rate_limited(server, fault):
 
 
 async def test_failed_discovery_does_not_affect_known_kinds(server):
-    """When the search for a missing kind hangs and fails, a known kind of that API version should not be affected."""
+    """When `Context.resource_for` hangs and times out in discovery for an unknown kind, lookups of an already
+    discovered kind of the same API version should keep succeeding.
+    """
     server.add_resource(GADGETS)
 
     async def ask(context):
@@ -91,7 +97,9 @@ async def test_failed_discovery_does_not_affect_known_kinds(server):
 
 
 async def test_removed_kind_is_forgotten_within_five_minutes(server):
-    """When a CRD is deleted, its kind should be forgotten within five minutes."""
+    """When a CRD is deleted, `Context.resource_for` should stop using its cached discovery result within five minutes,
+    and raise an error that says to install the CRD.
+    """
     server.add_resource(GADGETS)
     async with stepping(server) as step:
         assert await step(gadgets_or_error) == GADGETS
@@ -141,7 +149,9 @@ async def test_waits_until_a_written_crd_is_established(server):
 
 
 async def test_gives_up_on_a_crd_that_is_never_established(server):
-    """When the CRD is never established, it should give up, and not wait again once the CRD reports a conflict."""
+    """When a reconcile applies a CRD that is never established, `Context.resource_for` should raise after waiting 13 s
+    for its kind. Once the CRD reports NamesAccepted=False, the call should raise without waiting.
+    """
     async with stepping(server) as step:
         assert "its CRD was not established within 13 s" in str(await step(install_and_ask))
         assert discoveries(server) == 10
@@ -153,14 +163,18 @@ async def test_gives_up_on_a_crd_that_is_never_established(server):
 
 @pytest.mark.parametrize("other", [crd(kind="Gizmo"), crd(versions={"v1": False}), crd(group="other.test")])
 async def test_does_not_wait_for_an_unrelated_crd(server, other):
-    """When the written CRD does not serve that group, version and kind, it should not wait."""
+    """When a reconcile applies a CRD and then looks up a group, version or kind that this CRD does not serve,
+    `Context.resource_for` should raise 404 without waiting for the CRD to be established.
+    """
     async with stepping(server) as step:
         assert (await step(lambda context: install_and_ask(context, other))).status == 404
     assert discoveries(server) == 1
 
 
 async def test_recreated_crd_replaces_the_cached_resource(server):
-    """When the reconcile recreates a CRD with another scope, it should not return the cached resource."""
+    """When a namespaced CRD is deleted and a reconcile recreates it as cluster-scoped, `Context.resource_for` should
+    return the new scope instead of its cached discovery result.
+    """
     server.install_crds = True
     async with stepping(server) as step:
         assert (await step(install_and_ask)).namespaced
@@ -179,7 +193,9 @@ async def test_result_is_sensitive_if_the_informers_resource_is(server):
 
 
 async def test_served_kind_whose_name_ends_in_list_is_found(server):
-    """When the server serves both Gadget and GadgetList, it should not mistake the second kind for a list."""
+    """When the server has a real resource of kind GadgetList, `Context.resource_for` should return `gadgetlists` for
+    such a manifest, and not mistake it for a list of Gadgets.
+    """
     entry = {"namespaced": True, "verbs": ["get"]}
     entries = [entry | {"name": f"{kind.lower()}s", "kind": kind} for kind in ("Gadget", "GadgetList")]
     server.faults.add(DISCOVERY, faults.Answer(200, {"resources": entries}))

@@ -122,8 +122,8 @@ async def test_own_older_entry_takes_only_fields_of_its_version(server):
 
 
 async def test_subresource_and_own_apply_entries_are_not_taken(server):
-    """When take_fields_of matches only a subresource entry and the operator's own apply, it should not patch
-    managedFields.
+    """When `apply(take_fields_of=...)` is asked to take over fields only from the operator itself and from a manager
+    that wrote through /scale, it should not patch managedFields.
     """
     ours = entry("websites", "v1", "size", operation="Apply")
     create(server, {"size": 2, "replicas": 1}, ours, entry("old", "v1", "replicas") | {"subresource": "scale"})
@@ -212,7 +212,9 @@ def fails_to_convert(server, version="v1alpha1", status=500):
 
 
 async def test_entries_of_removed_versions_are_repaired_together(server, caplog):
-    """When managedFields entries name versions removed from the CRD, it should repair all of them and no others."""
+    """When an apply gets a conversion error because managedFields entries name versions that were removed from the CRD,
+    `Context.apply` should rewrite all those entries to v1, and leave entries of served versions alone.
+    """
     server.add_resource(evolve(POOLS, version="v1beta1"))
     server.add_resource(Resource("example.test", "v1alpha2", "others", kind="Other"))
     old = [entry("old", "v1alpha1", "a"), entry("old", "v1alpha2", "b"), entry("old", "v1beta1", "c")]
@@ -226,7 +228,9 @@ async def test_entries_of_removed_versions_are_repaired_together(server, caplog)
 
 
 async def test_removed_version_is_repaired_despite_stale_discovery(server):
-    """When discovery still lists the version that a conversion error names, it should repair that entry anyway."""
+    """When an apply fails because the server cannot convert a managedFields entry in v1alpha1, `Context.apply` should
+    rewrite that entry to v1, even if discovery still lists v1alpha1.
+    """
     server.add_resource(evolve(POOLS, version="v1alpha1"))
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
@@ -237,7 +241,9 @@ async def test_removed_version_is_repaired_despite_stale_discovery(server):
 
 @pytest.mark.parametrize("situation", ["another version", "the applied version", "no object", "no 500"])
 async def test_unexplained_conversion_error_is_raised(server, situation):
-    """When no managedFields entry explains a conversion error, it should raise the error and rewrite nothing."""
+    """When an apply gets a version conversion error that is not caused by a managedFields entry of a removed API
+    version, `Context.apply` should raise the error and leave managedFields alone.
+    """
     if situation != "no object":
         create(server, {"a": 1, "b": 1}, entry("old", "v1alpha1", "a"), entry("old", "v1", "b"))
     version = {"another version": "v2", "the applied version": "v1"}.get(situation, "v1alpha1")
@@ -250,8 +256,8 @@ async def test_unexplained_conversion_error_is_raised(server, situation):
 
 @pytest.mark.parametrize(("answer", "message"), [(FORBIDDEN, "allow `get` on pools"), (BROKEN, "broken$")])
 async def test_failed_read_for_a_repair_reports_its_cause(server, answer, message):
-    """When the object cannot be read to repair its managedFields, it should report the missing RBAC permission or the
-    server error.
+    """When `Context.apply` needs to repair a managedFields entry of a removed API version but cannot read the object,
+    its error should say why: a missing `get` permission or a server error.
     """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
@@ -263,7 +269,9 @@ async def test_failed_read_for_a_repair_reports_its_cause(server, answer, messag
 
 @pytest.mark.parametrize("answer", [CONFLICT, FORBIDDEN])
 async def test_rejected_repair_is_retried_only_after_a_conflict(server, answer):
-    """When the managedFields repair is rejected, it should retry the apply after a 409 and raise any other error."""
+    """When `Context.apply` patches managedFields to repair an entry of a removed API version and that patch gets a 409,
+    it should retry the apply. A 403 should be raised.
+    """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), answer)

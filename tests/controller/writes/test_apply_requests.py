@@ -79,8 +79,8 @@ def recreate(server, **metadata):
     ],
 )
 async def test_owned_apply_sends_the_expected_requests_per_cache_type(server, cache, again, changed, restarted):
-    """When `Context.apply` creates a dependent, repeats the body, changes it, and repeats it after a restart, it should
-    send only the requests listed for each type of cache. With a full cache, neither repeat sends a request.
+    """When `Context.apply` repeats a ConfigMap's body, a full cache should make the request unnecessary, even after a
+    restart. A partial cache should do so only until a restart. A changed body should always take one request.
     """
     async with stepping(server, CACHES[cache]) as step:
         sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
@@ -113,7 +113,9 @@ async def test_repeated_get_or_create_needs_at_most_one_read(server, cache, in_t
 
 
 async def test_get_or_create_after_a_patch_only_reads(server):
-    """When an earlier call has just patched an object that no cache has, get_or_create should read it and not try to create it."""
+    """When a reconcile has just patched an uncached ConfigMap, and so knows that it exists, `get_or_create` should read
+    the ConfigMap without trying to create it.
+    """
     server.create(CONFIG_MAPS, THEIRS)
 
     async def act(context):
@@ -125,7 +127,9 @@ async def test_get_or_create_after_a_patch_only_reads(server):
 
 
 async def test_unowned_apply_needs_no_read_or_precondition(server):
-    """When an apply has owned=False, it should need neither a read nor a resourceVersion precondition."""
+    """When `apply(owned=False)`, which sets no owner reference, updates an existing object, it should send one request,
+    without a prior read or a resourceVersion precondition.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server, CACHES["no managed fields"]) as step:
         assert await step.sends(applying(CHANGED, owned=False)) == "apply"
@@ -203,7 +207,9 @@ async def test_second_uncached_apply_builds_on_the_first_response(server):
 
 
 async def test_apply_prefers_a_full_informer_to_a_metadata_informer(server):
-    """When one informer has only metadata and another has everything, the apply should use the complete object."""
+    """When a ConfigMap is cached by both a metadata-only informer and a full informer, `Context.apply` should use the
+    full copy to recognize a no-op, and send no request.
+    """
     body = config_map() | {"data": {"a": "b" * 100}}
     async with stepping(server, owning()) as step:
         await step(applying(body))
@@ -219,7 +225,9 @@ async def test_apply_prefers_a_full_informer_to_a_metadata_informer(server):
 
 @pytest.mark.parametrize("stale", [0, 1])
 async def test_apply_is_compared_with_the_newer_of_two_caches(server, stale):
-    """When two informers have different versions, the apply should be compared with the newer one."""
+    """When two informers cache a ConfigMap and only one has seen another client's edit, `Context.apply` should trust
+    the newer copy, and send the apply instead of skipping it as a no-op.
+    """
     selectors = ["", "!absent"]
 
     def setup(manager, _):
@@ -274,7 +282,9 @@ async def test_proven_noop_needs_no_second_read(server):
 
 
 async def test_a_skipped_apply_has_a_kind(server):
-    """When the cached object came from a LIST, which omits the kind, the result should still have it."""
+    """When `Context.apply` skips a no-op and returns the cached object, the result should have `kind` and `apiVersion`,
+    although the items of a LIST response lack them.
+    """
     async with stepping(server, owning()) as step:
         await step(applying())
     server.watch_rules.streaming_lists = False
@@ -285,7 +295,9 @@ async def test_a_skipped_apply_has_a_kind(server):
 
 @pytest.mark.parametrize(("answer", "expected"), [(FORBIDDEN, "list 403, apply!"), (BROKEN, "list 500")])
 async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer, expected):
-    """When the read that checks for a no-op fails, it should send the apply after a 403 and raise any other error."""
+    """When only metadata is cached, a repeated `Context.apply` reads the object to detect a no-op. If that read gets a
+    403, the apply should be sent anyway. A 500 should be raised.
+    """
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
         touch(server)
@@ -308,7 +320,9 @@ async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
 
 
 async def test_apply_is_resent_if_responses_lack_managed_fields(server):
-    """When responses have no managedFields, a read could prove nothing, so the repeated apply should be sent at once."""
+    """When the server's responses have no managedFields, which are needed to recognize a no-op, a repeated
+    `Context.apply` should be sent without first reading the object.
+    """
     created = server.create(CONFIG_MAPS, THEIRS)
     created["metadata"].pop("managedFields", None)
     server.faults.add(match("patch", CONFIG_MAPS), faults.Answer(200, created), times=None)
@@ -322,7 +336,9 @@ async def test_apply_is_resent_if_responses_lack_managed_fields(server):
 
 
 async def test_apply_drops_its_precondition_after_five_conflicts(server):
-    """When five attempts in a row conflict, it should read the owner and then apply without a precondition."""
+    """When an object changes so often that five attempts of `Context.apply` get a 409, the call should check that the
+    owner still exists, and then apply without a resourceVersion precondition.
+    """
     async with stepping(server, owning()) as step:
         await step(applying())
         before_writes(server, lambda: touch(server), times=None, name="c")
@@ -330,7 +346,9 @@ async def test_apply_drops_its_precondition_after_five_conflicts(server):
 
 
 async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
-    """When an object is deleted after five conflicts, it should be recreated with a create-only apply."""
+    """When `Context.apply` has dropped its resourceVersion precondition after five conflicts and the object is then
+    deleted, it should recreate the object with a precondition that only a create can satisfy.
+    """
     actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
     async with stepping(server, owning()) as step:
         await step(applying())
@@ -394,7 +412,9 @@ async def test_object_recreated_during_a_retry_after_is_a_conflict(server):
 
 
 async def test_apply_for_a_deleted_owner_is_not_retried(server):
-    """When the owner check finds that the owner was deleted, it should raise without any further request."""
+    """When the Website being reconciled has been deleted, `Context.apply` of a dependent should confirm that with one
+    read, and then raise without sending a write.
+    """
     async with stepping(server) as step:
 
         async def act(context):
@@ -474,7 +494,9 @@ async def test_rejection_names_the_manager_of_the_clashing_field(server, field, 
 
 
 async def test_taking_fields_logs_no_adoption_warning(server, caplog):
-    """When an apply has take_fields_of and owned=False, it should not warn of an adoption."""
+    """When `apply(take_fields_of=..., owned=False)` takes over the fields of another client's object without adding an
+    owner reference, it should not warn that it adopted the object.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
         await step(applying(owned=False, take_fields_of=["test"]))
@@ -483,7 +505,9 @@ async def test_taking_fields_logs_no_adoption_warning(server, caplog):
 
 @pytest.mark.parametrize("options", [{}, {"take_fields_of": ["nobody"]}], ids=str)
 async def test_object_deleted_before_adoption_is_created_without_a_warning(server, caplog, options):
-    """When a foreign object is deleted just before it would be adopted, creating it should not be called an adoption."""
+    """When another client's ConfigMap is deleted just before `Context.apply` would adopt it, the apply should create a
+    new ConfigMap, and not warn that it adopted one.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     before_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
     async with stepping(server, owning()) as step:
@@ -492,7 +516,9 @@ async def test_object_deleted_before_adoption_is_created_without_a_warning(serve
 
 
 async def test_object_handed_over_before_adoption_logs_no_warning(server, site, caplog):
-    """When a person makes us the controller just before we would adopt the object, it should not warn."""
+    """When a user adds the Website's controller reference to a ConfigMap just before `Context.apply` would add it, the
+    apply should not warn that it adopted the ConfigMap.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
     before_writes(server, lambda: server.patch(CONFIG_MAPS, "c", patch, namespace="shop"), name="c")
@@ -502,7 +528,9 @@ async def test_object_handed_over_before_adoption_logs_no_warning(server, site, 
 
 
 async def test_adopt_false_rejects_an_object_that_a_user_recreated(server):
-    """When a user has deleted and recreated the operator's object, it should be rejected under adopt=False."""
+    """When a user deletes and recreates a ConfigMap that the operator created, `apply(adopt=False)` should raise
+    ValueError, because the new ConfigMap is not the operator's.
+    """
     async with stepping(server, owning()) as step:
         await step(applying(adopt=False))
         recreate(server)
@@ -511,7 +539,9 @@ async def test_adopt_false_rejects_an_object_that_a_user_recreated(server):
 
 
 async def test_handover_command_has_a_namespace_only_if_namespaced(server):
-    """When adopt=False rejects an object, the suggested command should name a namespace only if the object has one."""
+    """When `apply(adopt=False)` rejects someone else's object, its error has a kubectl command that hands the object to
+    the operator. That command should include a namespace for a ConfigMap, but not for a Node.
+    """
     server.add_resource(NODES)
     server.create(NODES, {"metadata": {"name": "n"}})
     server.create(CONFIG_MAPS, THEIRS)
@@ -539,8 +569,9 @@ async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
 async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
-    """When the body of `apply(adopt=False)` has ownerReferences, the object should get the applied-by annotation, which
-    identifies it as the operator's, unless its controller is the object being reconciled.
+    """When `apply(adopt=False)` creates an object whose ownerReferences do not make the reconciled Website its
+    controller, it should add the applied-by annotation, so that the operator can recognize the object later. Otherwise
+    it should not.
     """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
@@ -630,14 +661,16 @@ async def test_spec_edit_ends_the_fight_backoff(server):
 
 
 async def test_an_empty_apply_creates_its_object(server):
-    """When a body has only a name and is not shared, the object should be created."""
+    """When `Context.apply` gets a body with nothing but `metadata.name`, it should by default create the object."""
     async with stepping(server) as step:
         await step(applying({"metadata": {"name": "c"}}, owned=False))
     assert len(server.objects(CONFIG_MAPS)) == 1
 
 
 async def test_shared_field_manager_includes_the_singleton_name(server):
-    """When a singleton applies with shared=True, its field manager should consist of the operator's name and its own."""
+    """When operator "websites" calls `apply(shared=True)` from its singleton "all" (a reconcile loop that is tied to no
+    object), the field manager should be "websites/all".
+    """
 
     async def contribute(context):
         await context.apply(CONFIG_MAPS, THEIRS, shared=True)
@@ -664,7 +697,9 @@ async def test_owner_reference_uses_the_kind_from_the_server(server, site):
 
 
 async def test_unchanged_keyed_list_is_not_applied_after_a_restart(server):
-    """When an applied object has a keyed list, a restart should send nothing unless the items or their order differ."""
+    """When a restarted operator applies a Pod again, `Context.apply` should send no request if the `containers` list is
+    the same, and one request if containers were added, removed or reordered.
+    """
     server.add_resource(PODS)
 
     def pod(*names):
@@ -707,7 +742,9 @@ async def test_apply_reads_the_reconciled_object_after_an_unknown_outcome(server
 
 
 async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(server):
-    """When the server has rejected blockOwnerDeletion for one object, another object that has it should keep it."""
+    """When the server has forbidden blockOwnerDeletion in one ConfigMap's owner reference, `Context.apply` should omit
+    the flag there, but keep it on another ConfigMap that already has it.
+    """
     server.create(CONFIG_MAPS, config_map("theirs", namespace="shop"))
     rejection = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion")
 
@@ -732,7 +769,9 @@ async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
 
 
 async def test_apply_to_a_recreated_reconciled_object_raises(server):
-    """When the cache shows that the reconciled object was recreated, it should reject an apply to that object."""
+    """When a Website is deleted and recreated during its reconcile, `Context.apply` to that Website should raise, even
+    if the cache already has the new Website.
+    """
 
     async def act(context):
         server.delete(WEBSITES, "a", namespace="shop")
@@ -763,7 +802,9 @@ async def test_object_restored_from_a_backup_is_applied_again(server):
 
 
 async def test_shared_apply_of_only_kind_and_name_creates_nothing(server):
-    """When a shared apply has only apiVersion, kind and a name, it should not create the object."""
+    """When the body of `apply(shared=True)` has only apiVersion, kind and a name, which means giving up the fields
+    applied earlier, it should not create a missing object.
+    """
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, shared=True))
     assert server.objects(CONFIG_MAPS) == []

@@ -37,7 +37,9 @@ def site(server):
 
 @pytest.mark.parametrize("call", ["apply", "get_or_create", "patch", "patch_status"])
 async def test_body_is_copied_at_the_time_of_the_call(server, call):
-    """When all reconciles mutate the same dict, it should write what the dict contained at each call."""
+    """When concurrent reconciles mutate one shared dict and pass it to a write method such as `Context.apply`, each
+    write should send what the dict contained at the time of its call.
+    """
     server.create(WEBSITES, website("b"))
     template, creates = config_map(), not call.startswith("patch")
     ran = set()
@@ -73,8 +75,8 @@ async def test_patch_with_client_serialized_values_is_sent_once(server):
 
 
 async def test_get_or_create_after_wrote_returns_the_complete_object(server):
-    """When an object is known only from a partial model passed to `wrote`, it should be returned in full by
-    get_or_create.
+    """When a reconcile reports a write by passing `Context.wrote` a V1ConfigMap that has only metadata, `get_or_create`
+    should still return that ConfigMap with its data.
     """
     made = server.create(CONFIG_MAPS, config_map(namespace="shop"))["metadata"]
     metadata = V1ObjectMeta(name="c", namespace="shop", uid=made["uid"], resource_version=made["resourceVersion"])
@@ -138,8 +140,8 @@ def warnings(caplog):
 
 @pytest.mark.parametrize("call", CALLS)
 async def test_all_write_methods_encode_values_alike(server, call, caplog):
-    """When a body has non-JSON values of supported types, it should be encoded alike by every write method, without a
-    warning.
+    """When a body has values such as a Decimal, bytes, a set or an enum, every write method of `Context` should convert
+    them to the same JSON, without a warning.
     """
     pairs = {
         "duration": (Duration.parse("90m"), "1h30m0s"),
@@ -189,7 +191,9 @@ async def test_pydantic_model_is_written_with_its_aliases(server):
 
 
 async def test_empty_metadata_fields_are_not_written(server):
-    """When a written `Metadata` has empty fields, it should neither remove finalizers nor omit the owner reference."""
+    """When a body has a `Metadata` instance that sets only labels or a name, its empty defaults should be ignored: a
+    patch should keep the stored finalizers, and an apply should still add the owner reference.
+    """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
 
     async def act(_, context):

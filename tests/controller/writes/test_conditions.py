@@ -31,7 +31,9 @@ async def test_last_transition_time_changes_only_with_the_status(server):
 
 
 async def test_overridden_condition_is_no_transition(server):
-    """When one call has two conditions of one type, it should compare only the last one with the stored status."""
+    """When a condition is stored as True and one `patch_status` call passes it first as False and then as True, the
+    last value should win, and lastTransitionTime should not change.
+    """
     stored = [{"type": "A", "status": "True", "lastTransitionTime": LONG_AGO}]
     server.patch(WEBSITES, "a", {"status": {"conditions": stored}}, namespace="shop")
     async with stepping(server) as step:

@@ -91,7 +91,9 @@ async def test_taken_name_raises_already_exists(server):
 
 
 async def test_adopt_false_accepts_an_object_created_without_an_owner(server):
-    """When an object was created with owned=False, adopt=False should accept it, and an apply should keep its content."""
+    """When `Context.create(owned=False)` has created a ConfigMap without an owner reference, `apply(adopt=False)`
+    should recognize it as the operator's own, and applying a label should keep its data.
+    """
     async with stepping(server) as step:
         assert owners(await step(creating(config_map(), owned=False))) == []
         labelled = {"metadata": {"name": "c", "labels": {"a": "b"}}}
@@ -107,7 +109,9 @@ async def test_adopt_false_accepts_an_object_created_without_an_owner(server):
     ],
 )
 async def test_invalid_body_raises_before_any_request(server, metadata, error, message):
-    """When the body cannot be created as it is, it should say why and send nothing."""
+    """When `Context.create` gets an invalid body, such as one with neither name nor generateName, it should raise an
+    error that explains the mistake, and send no request.
+    """
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
             await step(creating({"metadata": metadata}))
@@ -188,7 +192,9 @@ async def test_next_reconcile_sees_the_created_object(server):
 
 
 async def test_creating_the_same_body_in_every_reconcile_backs_off(server, caplog):
-    """When each reconcile creates the same body again, it should back off and say why, once."""
+    """When every reconcile creates another ConfigMap from the same body with generateName, the controller should back
+    off, and log one warning that explains why.
+    """
     async with operating(server, lambda _, context: _discard(creating()(context)), owning()):
         await asyncio.sleep(60)
     assert len(names(server)) <= 11
@@ -207,7 +213,9 @@ async def test_deletion_after_every_create_logs_one_warning(server, caplog):
 
 
 async def test_hot_loop_of_different_bodies_logs_one_warning(server, caplog):
-    """When each reconcile creates a new body and so triggers the next, one warning should say so."""
+    """When every reconcile creates a ConfigMap with different data, and that ConfigMap triggers the next reconcile, the
+    controller should log one warning about the loop.
+    """
     numbers = count()
 
     async def reconcile(_, context):
@@ -231,7 +239,9 @@ LOST = {"500": BROKEN, "reset": faults.Script(End.RESET), "timeout": faults.Scri
 @pytest.mark.parametrize("answer", LOST.values(), ids=LOST)
 @pytest.mark.parametrize(("cache", "read"), [("cached", "list"), ("no cache", "get")])
 async def test_retry_returns_the_object_that_a_failed_create_stored(server, answer, cache, read):
-    """When a create was stored although it failed, and no cache shows it, the retry should return that object."""
+    """When `Context.create` with generateName raises although the server stored the object, and no cache has seen that
+    object, repeating the call should return it instead of creating a duplicate.
+    """
     server.faults.add(CREATE, stored_despite(server, answer, seen=False))
     async with stepping(server, CACHES[cache]) as step:
         with pytest.raises(ApiError):
@@ -243,7 +253,9 @@ async def test_retry_returns_the_object_that_a_failed_create_stored(server, answ
 
 
 async def test_retry_of_a_failed_create_reuses_the_name(server):
-    """When the failed create was not stored, the retry should create the object, under the same name."""
+    """When `Context.create` with generateName gets a 500 and nothing was stored, repeating the call should create the
+    object under the name generated for the first attempt.
+    """
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
         with pytest.raises(ApiError):
@@ -254,7 +266,9 @@ async def test_retry_of_a_failed_create_reuses_the_name(server):
 
 
 async def test_retry_after_does_not_duplicate_a_stored_object(server):
-    """When the server asks for a retry of a create that it has stored, the call should return that object."""
+    """When the server stores an object but responds with a 504 and Retry-After, `Context.create` should return that
+    object instead of creating a duplicate.
+    """
     server.faults.add(CREATE, stored_despite(server, faults.status_answer(504, "Timeout", "later", retry_after=1)))
     async with stepping(server) as step:
         assert [(await step(creating())).name] == names(server)
@@ -277,7 +291,9 @@ async def test_generated_name_survives_a_rejected_retry(server):
 @pytest.mark.parametrize("retry_after", [None, 1])
 @pytest.mark.parametrize("collisions", [1, 7, 8])
 async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_after):
-    """When a generated name is taken, it should try up to eight names and never return another client's object."""
+    """When the name that `Context.create` derives from generateName is taken, it should try a new name instead of
+    returning the existing object. After eight collisions, it should raise AlreadyExists.
+    """
     taken = faults.status_answer(409, "AlreadyExists", "exists", retry_after=retry_after)
     server.faults.add(CREATE, stored_despite(server, taken), times=collisions)
     async with stepping(server) as step:

@@ -77,7 +77,9 @@ async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
 
 @pytest.mark.parametrize("has_model", [True, False])
 async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, has_model):
-    """When an applied Struct has None, the field should be omitted if the controller has a model, and be null otherwise."""
+    """When `Context.apply` writes a msgspec Struct with a field set to None, it should omit the field if the
+    controller's informer has `model=`, and send null otherwise.
+    """
     create(server, {})
     body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
 
@@ -89,8 +91,8 @@ async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, ha
 
 
 async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
-    """When a patch has the object's own `Metadata` instance with its finalizers emptied, the finalizers should be
-    removed. A new `Metadata` in `spec.template` should be written without an empty finalizer list.
+    """When a reconcile empties `finalizers` in its object's `Metadata` and patches with it, the stored finalizers
+    should be removed. A newly built `Metadata` for `spec.template` should not write `finalizers: []`.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -135,8 +137,8 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
 async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, case):
-    """When a model instance with dict metadata has `spec=None`, `Context.patch` should remove the stored spec only if
-    the instance was read from that object or has its uid.
+    """When `Context.patch` gets a typed object with `spec=None`, it should remove the stored spec only if that typed
+    object was read from the target or has the target's UID. Here, the class holds its metadata as a dict.
     """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -231,7 +233,9 @@ async def test_unset_attribute_is_omitted(server):
 
 
 async def test_mixed_owner_references_all_get_an_api_version(server):
-    """When a complete owner reference precedes one from a `Metadata`, the second should still get its apiVersion."""
+    """When an applied ownerReferences list has a plain dict followed by a reference copied from a typed object's
+    `Metadata`, both references should be stored with their apiVersion.
+    """
     create(server, {}, ownerReferences=[OWNER])
     first = OWNER | {"name": "m", "uid": "2"}
 
@@ -252,8 +256,8 @@ async def test_array_like_struct_is_written_as_a_list(server):
 
 
 async def test_unknown_type_falls_back_to_the_client_serializer(server):
-    """When a value has an unknown type, it should use the client's serializer, and raise TypeError if that cannot
-    convert it.
+    """When a patch has a value of a type that the library cannot encode, it should try the Kubernetes client's
+    `sanitize_for_serialization`, and raise TypeError if that does not convert the value either.
     """
     create(server, {})
     known, unknown = object(), object()
@@ -325,7 +329,9 @@ async def test_dict_owner_reference_without_api_version_is_rejected(server):
 
 
 async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
-    """When no cache has an object, an instance should still be written to its status."""
+    """When `patch_object` is given an attrs instance as the status of an object that is not cached yet, it should still
+    write that status.
+    """
     create(server, {})
     patch = {"status": make("attrs", phase=(str, ""))(phase="Done")}
 
@@ -354,7 +360,9 @@ async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
 
 
 async def test_patch_can_mix_dict_metadata_with_an_instance(server):
-    """When the model has a class for metadata and the patch has a dict there, both parts should be written."""
+    """When a patch has a plain dict for `metadata` and a class instance for `spec`, `Context.patch` should write both,
+    although the informer's model declares a class for each.
+    """
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0))
     model = make("attrs", metadata=(make("attrs", name=(str, "")), REQUIRED), spec=(spec, REQUIRED))
@@ -385,7 +393,9 @@ async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
 
 
 async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
-    """When an edited copy of an object in another namespace is applied, the model's defaults should not be added."""
+    """When a reconcile applies an edited, typed copy of a cached ConfigMap from another namespace, it should write the
+    edited field, and not add fields that only have their class's default.
+    """
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
     data = make("attrs", a=(str, "default"), b=(str, ""))

@@ -60,7 +60,9 @@ async def publish(_, context):
 
 @pytest.mark.parametrize("cache", ["cached", "metadata only", "no managed fields"])
 async def test_changes_to_other_managers_fields_cause_no_write(server, caplog, cache):
-    """When other clients change only their own fields, it should write nothing and report no fight."""
+    """When another client keeps changing its own annotation on an applied ConfigMap, the controller should neither
+    apply again nor log a warning. A change to the applied data should still be corrected.
+    """
     async with operating(server, publish, CACHES[cache]):
         for number in range(8):
             await asyncio.sleep(1)
@@ -73,7 +75,9 @@ async def test_changes_to_other_managers_fields_cause_no_write(server, caplog, c
 
 
 async def test_noop_write_yields_to_the_event_loop(server):
-    """When a reconcile repeats a no-op write until the object changes, it should let the cache update meanwhile."""
+    """When a reconcile polls by calling `Context.apply` in a loop, each call that is skipped as a no-op should still
+    yield to the event loop, so that the cache can update and the polling ends.
+    """
     rounds = []
 
     async def reconcile(_, context):
@@ -88,7 +92,9 @@ async def test_noop_write_yields_to_the_event_loop(server):
 
 
 async def test_apparent_noop_waits_for_a_write_in_flight(server):
-    """When a write matches the known state but another write is in flight, it should be sent after that write."""
+    """When the phase is Done and a reconcile concurrently patches it to Working and back to Done, the second patch
+    should be sent after the first, and not skipped as a no-op.
+    """
 
     async def reconcile(obj, context):
         if "status" not in obj:
@@ -187,7 +193,9 @@ async def test_fight_backoff_false_leaves_only_the_rate_limit(server, caplog, wr
 @pytest.mark.parametrize("kind", ["controller", "singleton"])
 @pytest.mark.parametrize("fight_backoff", [True, False])
 async def test_repeated_creates_are_slowed_only_with_fight_backoff(server, caplog, kind, metadata, fight_backoff):
-    """When the same body is created every second, `fight_backoff` should decide whether that is slowed down."""
+    """When a reconcile creates a ConfigMap every second and another client deletes it each time, the controller should
+    back off and warn with `fight_backoff=True`, and do neither with False.
+    """
 
     async def create(*arguments):
         made = await arguments[-1].create(CONFIG_MAPS, {"metadata": metadata | {"namespace": "shop"}})
@@ -205,8 +213,8 @@ async def test_repeated_creates_are_slowed_only_with_fight_backoff(server, caplo
 
 @pytest.mark.parametrize("data", [lambda name: {name: "1"}, lambda name: {"last": name}], ids=["fields", "values"])
 async def test_fight_between_two_keys_backs_off_and_suggests_shared(server, caplog, data):
-    """When the reconciles of two objects apply different bodies to one ConfigMap, it should back off and suggest
-    shared=True.
+    """When the reconciles of two Websites keep overwriting each other's apply to one ConfigMap, the controller should
+    back off, and its warnings should suggest `shared=True` (one field manager per Website).
     """
     server.create(WEBSITES, website("b"))
 
@@ -303,8 +311,8 @@ LOOPS = {
 
 @pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
 async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, write, text):
-    """When each reconcile writes a new value, it should not back off, and log one warning for all objects that names
-    the field and suggests `changed=`.
+    """When every reconcile triggers the next by writing a new value, the controller should not back off. It should log
+    one warning for all objects, which names the field and suggests the update filter `changed=`.
     """
     server.create(WEBSITES, website("b"))
 
@@ -320,7 +328,9 @@ async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, wri
 
 
 async def test_write_that_triggers_no_reconcile_is_not_a_hot_loop(server, caplog):
-    """When `changed=` ignores a field that each periodic reconcile updates, it should not warn."""
+    """When a periodic reconcile updates `status.lastChecked` and the update filter `changed=` compares only the spec,
+    the controller should not warn that its writes trigger reconciles.
+    """
 
     async def reconcile(_, context):
         await context.patch_status({"lastChecked": now()})
@@ -352,7 +362,9 @@ async def test_reverts_of_the_reconciled_spec_do_not_end_the_backoff(server, cap
 
 
 async def test_write_undone_less_than_once_a_minute_is_not_a_fight(server, caplog):
-    """When an undone write is repeated only every 61 seconds, it should not warn of a fight."""
+    """When another client keeps deleting an applied ConfigMap but the operator applies it only every 61 s, the
+    controller should not warn that its writes are being reverted.
+    """
     async with stepping(server, owning()) as step:
         for _ in range(7):
             await step(applying())

@@ -48,5 +48,7 @@ def test_removed_map_or_resized_list_is_reported_as_a_whole(body, before, after)
 
 
 def test_kubectl_command_omits_the_version_of_a_core_resource():
-    """When the resource has no API group, the command should omit the version, which kubectl would take for a group."""
+    """When the warning about reverted writes suggests a kubectl command for a core resource, it should say `configmaps`
+    and not `configmaps.v1`, because kubectl would take "v1" for an API group.
+    """
     assert "kubectl get configmaps --field-selector" in WriteFight.deleted_again(CONFIG_MAPS, "shop/c").description

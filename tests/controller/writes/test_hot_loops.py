@@ -10,7 +10,9 @@ from tests.controller.writes.stepping import warnings
 
 
 async def test_hot_loop_warning_names_the_nested_field(server, caplog):
-    """When a nested field changes in every reconcile, the warning should name that field and none of its parents."""
+    """When every reconcile triggers the next by changing `status.sync.step`, the warning about the loop should give
+    that full path, and not just `status` or `status.sync`.
+    """
     server.create(WEBSITES, website())
     steps = count()
 

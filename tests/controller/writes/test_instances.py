@@ -118,7 +118,9 @@ async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
 
 @each_library
 async def test_first_status_is_written_with_its_defaults(server, library):
-    """When there is no status yet, a new instance should be written with its defaults."""
+    """When an object has no status yet and `patch_status` gets a newly constructed status instance, it should write the
+    class's defaults, such as `phase: Pending`.
+    """
     server.create(WEBSITES, website())
     status = make(library, phase=(str, "Pending"), error=(str | None, None))
     found = await run(server, make(library, status=(status | None, None)), lambda _, c: c.patch_status(status()))
@@ -127,8 +129,8 @@ async def test_first_status_is_written_with_its_defaults(server, library):
 
 @each_library
 async def test_patch_of_a_read_spec_keeps_a_concurrent_edit(server, library):
-    """When another client edits the spec during a reconcile, it should keep that edit in a patch with the spec read
-    earlier.
+    """When a reconcile changes `image` in the typed spec that it received while another client changes `size`, passing
+    that whole spec to `Context.patch` should keep the other client's size.
     """
     create(server, {"size": 1, "image": "old"})
     spec = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None), paused=(bool, False))
@@ -187,7 +189,9 @@ async def test_pydantic_serializers_and_secret_values_are_used(server, pydantic,
 
 
 async def test_binary_data_in_pydantic_is_base64_encoded(server, pydantic):
-    """When a pydantic class that no informer reads has non-UTF-8 bytes, it should write them as base64."""
+    """When a patch has a pydantic instance with bytes that are not UTF-8, they should be written as base64, even though
+    its class is not any informer's `model=`.
+    """
     model = pydantic.create_model("Spec", data=(dict[str, bytes], ...), key=(pydantic.Base64Bytes, ...))
     create(server, {})
     await once(server, lambda _, context: context.patch({"spec": model(data={"a": b"\xff"}, key="YWJj")}))
@@ -195,7 +199,9 @@ async def test_binary_data_in_pydantic_is_base64_encoded(server, pydantic):
 
 
 async def test_secret_serialized_as_asterisks_is_rejected(server, pydantic):
-    """When a serializer masks a secret with asterisks, it should raise TypeError and send nothing."""
+    """When a custom pydantic serializer turns a SecretStr into asterisks, `Context.patch` should raise TypeError
+    instead of storing the asterisks.
+    """
 
     class Spec(pydantic.BaseModel):
         password: Annotated[pydantic.SecretStr, pydantic.PlainSerializer(lambda one: f"admin:{one}", when_used="json")]
@@ -217,7 +223,9 @@ def with_containers(library: str, **declared: Any) -> tuple[type, type]:
 @each_library
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
-    """When items of a list are changed, moved and added, each should keep the fields that the model lacks."""
+    """When a reconcile edits, reorders and extends a list of typed containers and writes it back, each existing
+    container should keep the stored fields that its class does not declare, such as `args`.
+    """
     create(server, {"containers": [WEB, PROXY]})
     model, container = with_containers(library, name=(str, REQUIRED), pull=(str | None, None))
 
@@ -232,8 +240,8 @@ async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
 
 
 async def test_list_items_of_another_object_keep_undeclared_fields(server):
-    """When another object is patched with model instances, it should keep the undeclared fields of that object's list
-    items.
+    """When `patch_object` writes typed containers to an object other than the one being reconciled, the target's
+    containers should keep the stored fields that their class does not declare.
     """
     create(server, {"containers": [WEB]})
     server.create(WEBSITES, website("b", containers=[PROXY]))
@@ -261,7 +269,9 @@ async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
 
 
 async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplog):
-    """When a list item is renamed, it should be written as a new item, with a warning that names the lost fields."""
+    """When a reconcile renames a typed container, `Context.patch` should treat it as a new list item, and warn that
+    stored fields which its class does not declare, such as `args`, are lost.
+    """
     create(server, {"containers": [WEB]})
 
     async def act(site, context):
@@ -296,7 +306,9 @@ async def test_a_dict_replaces_an_item(server):
 
 
 async def test_owner_references_copied_from_metadata_are_complete(server):
-    """When the owner references of a `Metadata` are passed on, they should be complete."""
+    """When a reconcile copies `site.metadata.owner_references` from its typed object into an applied ConfigMap, each
+    reference should be stored with its apiVersion, kind, name and uid.
+    """
     create(server, {}, ownerReferences=[OWNER])
 
     async def act(site, context):

@@ -25,7 +25,9 @@ def part(module):
 
 
 def test_every_module_is_assigned_to_a_layer():
-    """When LAYERS is compared with `controller/writes`, it should list exactly its modules and folders."""
+    """When a module or subpackage exists in `controller/writes`, it should appear in LAYERS, this file's table of the
+    allowed import order. The table should list nothing else.
+    """
     assert {part(module) for module in modules("informer") if module.startswith(PREFIX)} == ROW.keys()
 
 

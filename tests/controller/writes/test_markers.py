@@ -120,8 +120,8 @@ async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
 
 
 async def test_new_markers_do_not_prolong_the_fight_backoff(server):
-    """When a controller is backing off because an annotation that it removed was restored once, a user who sets that
-    annotation every 7 s should not prolong the backoff.
+    """When users request work with an annotation that each reconcile removes, one immediate revert of that removal
+    starts a backoff. Further requests, 7 s apart, should not prolong the backoff.
     """
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
@@ -130,8 +130,8 @@ async def test_new_markers_do_not_prolong_the_fight_backoff(server):
 
 
 async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog):
-    """When another client restores an annotation at once but occasionally later, it should keep backing off and warn
-    once.
+    """When another client keeps restoring an annotation that each reconcile removes, usually after 0.1 s but sometimes
+    after 4 s, the controller should keep backing off and warn only once.
     """
     delays = itertools.cycle([0.1] * 5 + [4])
     after_writes(server, lambda: asyncio.get_running_loop().call_later(next(delays), edit, server), name="a")
@@ -189,8 +189,8 @@ async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog
 
 
 async def test_first_marker_after_a_restart_causes_no_backoff(server):
-    """When every reconcile resets a `refresh` annotation with an apply, and that apply was a no-op after a restart, a
-    user who then sets the annotation should cause no backoff.
+    """When users request work with an annotation that each reconcile resets with an apply, the first request after an
+    operator restart should not be mistaken for a reverted write and cause a backoff.
     """
 
     async def reconcile(_, context):

@@ -84,8 +84,8 @@ def is_take(request):
 
 @every_cache
 async def test_taken_fields_missing_from_the_body_are_removed_once(server, site, setup, caplog):
-    """When take_fields_of names a manager, it should remove that manager's fields that the body lacks, once, and keep
-    finalizers and other managers' fields.
+    """When `apply(take_fields_of=["old"])` takes over from field manager "old", it should remove that manager's fields
+    that the body omits, but keep finalizers and other managers' fields. A repeat should not patch managedFields again.
     """
     await made_by_old(server, ownerReferences=[reference(site, controller=True)], finalizers=[OLD], labels={"a": "b"})
     edit(server, note="1")
@@ -102,7 +102,9 @@ async def test_taken_fields_missing_from_the_body_are_removed_once(server, site,
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
 )
 async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, controlled, options):
-    """When an object has another controller or adopt=False rejects it, it should raise and take no fields."""
+    """When an object belongs to someone else (it has another controller, or `adopt=False` forbids adopting it),
+    `apply(take_fields_of=...)` should raise and leave the object and its managedFields unchanged.
+    """
     other = reference(site, name="b", uid="other", controller=True)
     before = await made_by_old(server, ownerReferences=[other] * controlled)
     with pytest.raises(ValueError, match="another controller" if controlled else "has not made it"):
@@ -111,7 +113,9 @@ async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, con
 
 
 async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
-    """When the apply cannot be sent because its owner is gone, it should not take the fields either."""
+    """When the Website being reconciled has been deleted, `apply(take_fields_of=...)` should raise before it takes over
+    another manager's fields in the ConfigMap.
+    """
     before = await made_by_old(server)
 
     async def act(obj, context):
@@ -155,7 +159,9 @@ async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup
 
 
 async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
-    """When the manager named in take_fields_of keeps restoring its field, it should back off and warn."""
+    """When `apply(take_fields_of=["test"])` removes a field of manager "test" and that manager keeps setting it again,
+    the controller should back off and warn once.
+    """
     async with operating(server, taking("test"), owning()):
         for _ in range(300):
             await asyncio.sleep(0.5)
@@ -185,8 +191,9 @@ def finalizers(server):
 
 
 async def test_former_finalizers_are_replaced_or_finalized(server):
-    """When objects have finalizers listed in `formerly`, it should replace them in one write, or finalize terminating
-    objects, even quarantined and unselected ones.
+    """When a finalizer is registered with its old names in `formerly`, the controller should swap an old name for the
+    new one in one write. Terminating objects with an old name should be cleaned up, even if they are invalid or outside
+    the label selector.
     """
     cases = {
         "living": ([OLD, OTHER, "legacy"], {}),
@@ -225,8 +232,8 @@ async def test_former_finalizers_are_replaced_or_finalized(server):
 
 
 async def test_former_finalizer_stays_until_cleanup_succeeds(server):
-    """When an object is deleted while its former finalizer is being replaced, it should keep that finalizer until the
-    cleanup succeeds.
+    """When an object is deleted just before the controller can swap a finalizer's old name (`formerly`) for the new
+    one, the old finalizer should stay until the cleanup function succeeds.
     """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": [OLD]}}, namespace="shop")
     attempts, reconciled = [], Calls()
@@ -248,7 +255,9 @@ async def test_former_finalizer_stays_until_cleanup_succeeds(server):
 
 @pytest.mark.parametrize(("formerly", "error"), [(OLD, TypeError), (["orphan"], ValueError)])
 async def test_invalid_former_finalizer_names_raise(server, formerly, error):
-    """When `formerly` is a string or names a finalizer of the garbage collector, it should raise at once."""
+    """When `formerly`, the list of a finalizer's old names, is a bare string or includes the garbage collector's
+    `orphan`, `Controller.finalizer` should raise.
+    """
     async with operating(server, Calls()) as (_, controller):
         with pytest.raises(error, match="formerly"):
             controller.finalizer(NEW, Calls(), formerly=formerly)
@@ -272,7 +281,9 @@ def stamp_each_write(server, resource, name):
 @whatever_is_kept
 @pytest.mark.parametrize("options", [{"adopt": False}, {"owned": False}, {"shared": True}], ids=str)
 async def test_apply_converges_despite_an_annotation_after_each_write(server, caplog, setup, options):
-    """When another client annotates the object after each apply, it should write once, and again only to correct drift."""
+    """When another client annotates a ConfigMap after every write and so triggers another reconcile, `Context.apply`
+    should not loop. It should write again only if the applied data is changed.
+    """
     stamp_each_write(server, CONFIG_MAPS, "c")
     async with operating(server, taking(**options), setup) as (_, controller):
         await asyncio.sleep(5)
@@ -288,8 +299,8 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
 
 
 async def test_patch_converges_despite_an_annotation_after_each_write(server):
-    """When the cache has only metadata and another client annotates the object after each patch, it should write once,
-    and again only to correct drift.
+    """When another client annotates an object after every write, `Context.patch` should not loop, even if only metadata
+    is cached. It should write again only if the patched field is changed.
     """
     stamp_each_write(server, WEBSITES, "a")
 
@@ -311,8 +322,8 @@ async def test_patch_converges_despite_an_annotation_after_each_write(server):
 @pytest.mark.long
 @pytest.mark.parametrize("metadata_only", [False, True])
 async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only):
-    """When the server prunes part of a patch and a webhook annotates each write, it should suspend the patch, still
-    correct drift, and retry later.
+    """When the server drops part of a patch and a webhook makes every write trigger another reconcile, `Context.patch`
+    should stop after two attempts. It should resume if a patched field is edited, or in a much later reconcile.
     """
     stamps = count()
 
@@ -352,8 +363,8 @@ async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup,
 
 
 async def test_own_object_is_corrected_after_losing_all_its_fields(server):
-    """When a user overwrites every field and removes the applied-by annotation of an object that this process created,
-    it should be corrected.
+    """When a user overwrites a ConfigMap's data and removes the annotation that marks it as the operator's,
+    `apply(adopt=False)` should still restore the data, because this process created the ConfigMap.
     """
     async with operating(server, taking(adopt=False, owned=False), watching()):
         await asyncio.sleep(1)
@@ -375,16 +386,16 @@ async def test_own_object_is_corrected_after_losing_all_its_fields(server):
     ids=str,
 )
 async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
-    """When an object is applied, it should get the applied-by annotation only under adopt=False and if it has no owner,
-    label or annotation.
+    """When `apply(adopt=False)` creates an object with no owner, label or annotation to recognize it by later, it
+    should add the applied-by annotation. Other applies should not add it.
     """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked
 
 
 async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
-    """When a foreign object has a copy of the applied-by annotation, it should be rejected with a kubectl command that
-    hands it over.
+    """When another client's object has a copy of the applied-by annotation that marks the operator's objects,
+    `apply(adopt=False)` should still raise, and suggest a kubectl command that hands the object over.
     """
     before = await made_by_old(server, annotations={MARK: "websites"})
     with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
@@ -396,8 +407,8 @@ async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
 @pytest.mark.parametrize("status", [400, 403, 422, 500])
 @pytest.mark.parametrize("applied_before", [False, True])
 async def test_rejected_apply_restores_field_ownership(server, status, applied_before):
-    """When an apply with take_fields_of is rejected, it should restore field ownership, so that a later plain apply
-    keeps those fields.
+    """When `apply(take_fields_of=...)` has taken over another manager's fields and the apply itself is rejected, it
+    should restore managedFields, so that a later ordinary apply does not remove those fields.
     """
     await made_by_old(server)
     if applied_before:
@@ -421,8 +432,8 @@ async def test_rejected_apply_restores_field_ownership(server, status, applied_b
 
 
 async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog):
-    """When the server becomes unavailable after fields were taken, it should warn that their ownership was not
-    restored.
+    """When `apply(take_fields_of=...)` has taken over another manager's fields and both the apply and the rollback get
+    a 503, it should log that the operator still owns those fields.
     """
     await made_by_old(server)
 
@@ -445,7 +456,9 @@ async def test_take_fields_of_none_takes_nothing(server):
 
 
 async def test_deletion_during_a_migration_does_not_hide_the_apply_error(server):
-    """When an apply fails after taking fields and the object was deleted, it should raise the apply's error."""
+    """When `apply(take_fields_of=...)` gets a 500 and cannot roll managedFields back because the object has been
+    deleted, it should raise the original 500.
+    """
     await made_by_old(server)
 
     async def delete_and_fail(exchange, proceed):

@@ -143,7 +143,9 @@ async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
 
 @pytest.mark.parametrize("cached", [True, False])
 async def test_patch_object_skips_cached_noops_and_never_creates(server, cached):
-    """When another object is patched, it should skip a no-op that the cache proves, and never create the object."""
+    """When `patch_object` repeats a patch of a Deployment, its /status or its /scale, the repeat should be skipped only
+    if Deployments are cached. A patch of a missing Deployment should raise 404.
+    """
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
     server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "other"}, "spec": {"replicas": 1}})

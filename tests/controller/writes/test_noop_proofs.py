@@ -73,11 +73,15 @@ def test_empty_key_of_another_manager_is_ignored():
 
 
 def test_null_for_an_owned_map_is_not_a_noop():
-    """When the body has null where we own the keys of a map, the apply should not be a no-op."""
+    """When the operator owns `data.a` and the body to apply has `data: None`, `matches_body` should return False, so
+    that the apply is not skipped as a no-op.
+    """
     stored = obj(entry("ours", {"f:data": {"f:a": {}}}), data={"a": "b"})
     assert not matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "data": None})
 
 
 def test_manager_name_of_128_bytes_is_not_shortened():
-    """When a field manager has the 128 bytes that the server allows, it should keep the name that clusters have stored."""
+    """When a field manager's name is exactly 128 bytes long, which is the server's limit, `manager_name` should not
+    shorten it.
+    """
     assert manager_name("a" * 63, "b" * 64) == "a" * 63 + "/" + "b" * 64

@@ -38,7 +38,9 @@ async def test_response_passed_to_wrote_does_not_prove_a_noop(server):
 
 
 async def test_out_of_order_responses_do_not_cause_a_skipped_write(server):
-    """When `wrote` gets an older response after a newer one, it should not skip a patch that matches the older state."""
+    """When a reconcile reports two writes to `Context.wrote` in reverse order, a patch back to the older write's value
+    should be sent, and not skipped as a no-op.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
     async def act(context):
@@ -115,7 +117,9 @@ async def test_writes_are_forgotten_once_the_cache_sees_them(server):
 
 
 async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
-    """When an object's data merely contains the word PartialObjectMetadata, it should still prove a no-op."""
+    """When a cached ConfigMap has the string "PartialObjectMetadata" in its data, it should not be mistaken for a
+    metadata-only object, so a no-op patch should still be skipped.
+    """
     data = {"data": {"kind": "PartialObjectMetadata"}}
     server.create(CONFIG_MAPS, config_map(namespace="shop") | data)
     async with stepping(server, owning()) as step:
@@ -124,7 +128,9 @@ async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
 
 @pytest.mark.parametrize("is_ours", [False, True])
 async def test_delete_keeps_another_clients_replacement_of_the_reconciled_object(server, is_ours):
-    """When the cache has a replacement of the reconciled object, it should be deleted only if the reconcile made it."""
+    """When a Website is deleted and recreated during its reconcile, `Context.delete` should delete the new Website only
+    if that reconcile created it, and not if another client did.
+    """
 
     async def act(context):
         server.delete(WEBSITES, "a", namespace="shop")

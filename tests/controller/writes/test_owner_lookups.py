@@ -39,7 +39,9 @@ def watching_secrets(manager, _):
     [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
 )
 async def test_cached_owner_is_trusted_only_for_a_new_object(server, parent, is_watched, exists, expected):
-    """When a body adds an owner, it should read that owner unless the owner is cached and the object is new."""
+    """When an apply adds an owner reference, it should check with the server that the owner exists. Finding the owner
+    in the cache should be enough only if the apply creates the dependent.
+    """
     if exists:
         server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -52,7 +54,9 @@ async def test_cached_owner_is_trusted_only_for_a_new_object(server, parent, is_
 
 
 async def test_owner_is_read_if_the_cache_has_an_older_uid(server, parent):
-    """When the cache still has a predecessor of the owner, the owner should be read."""
+    """When an applied owner reference names a recreated Secret and the cache still has the old UID, `Context.apply`
+    should confirm the owner with the server and then send the apply.
+    """
     async with stepping(server, watching_secrets) as step:
         await asyncio.sleep(1)
         with server.drop_events():
@@ -62,7 +66,9 @@ async def test_owner_is_read_if_the_cache_has_an_older_uid(server, parent):
 
 
 async def test_owner_is_checked_by_dry_run_if_get_is_forbidden(server, parent):
-    """When the operator may not get an owner but may patch it, a dry run should show that the owner is gone."""
+    """When RBAC forbids `get` on the owner in an applied owner reference, `Context.apply` should look for the owner
+    with a dry-run patch instead, and raise if the owner has been deleted.
+    """
     server.forbid(SECRETS, "get")
     server.delete(SECRETS, "parent", namespace="shop")
     async with stepping(server) as step:
@@ -73,7 +79,9 @@ async def test_owner_is_checked_by_dry_run_if_get_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("request_for", ["the owner", "discovery"])
 async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, request_for):
-    """When looking up an owner fails with a server error, the write should fail and not trust the caller."""
+    """When `Context.apply` gets a 500 while checking that the owner in an owner reference exists, it should raise
+    instead of assuming that the owner exists.
+    """
     path = "/api/v1" if request_for == "discovery" else SECRETS.path("shop", "parent")
     server.faults.add(match(when=lambda one: one.path == path), BROKEN)
     async with stepping(server) as step:
@@ -83,7 +91,9 @@ async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, r
 
 @pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
 async def test_forbidden_read_of_a_watched_owner_fails_the_write(server, site, parent, owner):
-    """When an owner that an informer watches may no longer be read, the write should fail and not trust the cache."""
+    """When `Context.apply` gets a 403 while checking that a cached owner still exists, it should raise instead of
+    relying on the cache, which may be stale.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     resource = SECRETS if owner == "a watched one" else WEBSITES
 
@@ -113,7 +123,9 @@ async def test_owner_is_found_in_the_cache_of_another_api_version(server):
 
 
 async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
-    """When RBAC forbids reading an owner, it should accept both a new and an existing reference to that owner."""
+    """When a patch adds or repeats an owner reference and RBAC forbids checking that the owner exists, `patch_object`
+    should write the reference as given.
+    """
     server.forbid(SECRETS)
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     patch = {"metadata": {"ownerReferences": [parent]}}
@@ -164,7 +176,9 @@ async def test_finalizer_finishes_if_a_deferred_owner_cannot_be_set(server, pare
 
 @pytest.mark.parametrize(("write", "expected"), [("owners", "get, patch!"), ("status", "patch!")])
 async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, parent, write, expected):
-    """When a finalizer patches its quarantined object, it should look up each owner, but need no read of the object."""
+    """When a finalizer patches an object that is quarantined as invalid, it should not need to read that object first.
+    The only read should be the check that a newly added owner exists.
+    """
     results = []
 
     async def finalize(_, context):
@@ -185,7 +199,9 @@ async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, paren
 
 @pytest.mark.parametrize("is_collected", [True, False])
 async def test_uncached_object_is_read_before_its_controller_is_replaced(server, parent, is_collected):
-    """When an uncached object had another controller at the last apply, it should be rejected only if it still has."""
+    """When an apply gives an uncached ConfigMap a different controller reference than the previous apply did, it should
+    raise ValueError if the ConfigMap still exists, and succeed if it has since been deleted.
+    """
     async with stepping(server) as step:
         await step(owned_by(parent | {"controller": True}))
         successor = server.create(SECRETS, {"metadata": {"name": "successor", "namespace": "shop"}})

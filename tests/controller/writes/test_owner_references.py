@@ -81,8 +81,8 @@ async def test_dependent_orphaned_during_a_reconcile_survives(server, site, coll
 
 @pytest.mark.parametrize("cascade", CASCADES)
 async def test_adoption_fails_if_the_owner_is_deleted_during_a_retry_after(server, collector, cascade):
-    """When the owner is deleted while an adoption waits for a Retry-After, it should raise 409 and leave the object
-    unchanged.
+    """When `apply(adopt=True)` is waiting out a 429 and the intended owner is deleted meanwhile, it should raise 409
+    and leave the ConfigMap that it was adopting unchanged.
     """
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop"))
     busy = faults.status_answer(429, "TooManyRequests", "busy", retry_after=2)
@@ -138,8 +138,8 @@ async def test_dangling_owner_references_are_rejected_or_dropped(server, collect
 
 
 async def test_owner_reference_across_namespaces_is_never_sent(server, site, caplog):
-    """When a body names the reconciled object as owner, it should raise for another namespace, and drop the reference
-    for a cluster-scoped object.
+    """When a body has an owner reference to the Website being reconciled, `Context.apply` should raise ValueError for a
+    ConfigMap in another namespace. For a cluster-scoped Node, it should drop the reference and log why.
     """
     ones = [reference(site)]
     with pytest.raises(ValueError, match="other/c cannot be owned by shop/a"):
@@ -156,8 +156,8 @@ async def test_owner_reference_across_namespaces_is_never_sent(server, site, cap
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("readable", [True, False])
 async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector, parent, path, readable):
-    """When another owner has orphaned an object, it should not restore the reference, even if reading that owner is
-    forbidden.
+    """When an owner was deleted with --cascade=orphan, a write that would put its owner reference back should raise
+    409, so that the dependent survives, even if RBAC forbids reading that owner.
     """
     if not readable:
         server.forbid(SECRETS)
@@ -177,7 +177,9 @@ async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("cache", ["cached", "no managed fields"])
 async def test_write_that_leaves_only_a_deleted_owner_is_rejected(server, collector, parent, path, cache):
-    """When a write would leave only a deleted owner, it should be rejected."""
+    """When one of an object's two owners has been deleted, an apply or patch that keeps only the deleted owner should
+    raise 409, so that the object is not garbage collected.
+    """
     node = server.create(NODES, {"metadata": {"name": "node"}})
 
     async def act(_, context):
@@ -216,7 +218,9 @@ async def test_patch_and_delete_keep_the_orphan_finalizer(server, collector, pat
 async def test_object_created_by_a_finalizer_follows_the_cascade_afterwards(
     server, collector, caplog, cascade, call, slow
 ):
-    """When a finalizer creates an object, it should survive the cleanup and then follow the propagation policy."""
+    """When a Website's finalizer creates a ConfigMap, the ConfigMap should exist until the cleanup has finished. It
+    should then be garbage collected, unless the Website was deleted with --cascade=orphan.
+    """
     jobs = []
 
     async def reconcile(_, context):
@@ -241,7 +245,9 @@ async def test_object_created_by_a_finalizer_follows_the_cascade_afterwards(
 
 
 async def test_reconciled_object_is_neither_self_owned_nor_recreated(server):
-    """When the reconciled object is applied, it should neither own itself nor be recreated after its deletion."""
+    """When a Website's reconcile calls `Context.apply` on that same Website, the apply should add no owner reference.
+    If the Website has been deleted, it should raise 404 instead of recreating it.
+    """
 
     async def act(_, context):
         assert owners(await context.apply(WEBSITES, website(size=1), adopt=False)) == []
@@ -254,7 +260,9 @@ async def test_reconciled_object_is_neither_self_owned_nor_recreated(server):
 
 
 async def test_constantly_changing_object_is_still_applied(server):
-    """When an object changes before each request, it should be applied all the same."""
+    """When another client changes a ConfigMap just before every PATCH request, `Context.apply` should still succeed and
+    keep the owner reference.
+    """
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map()))
 
     async def change(_exchange, proceed):
@@ -267,8 +275,8 @@ async def test_constantly_changing_object_is_still_applied(server):
 
 
 async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collector, parent):
-    """When RBAC forbids reading an owner, `Context.apply` should still reject a reference to it from another namespace,
-    and a reference that an orphaning deletion has removed. Both can be inferred from the owner's dependents.
+    """When RBAC forbids reading an owner, `Context.apply` should still reject two mistakes that the owner's dependents
+    reveal: referencing the owner from another namespace, and restoring a reference that --cascade=orphan removed.
     """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
@@ -289,8 +297,8 @@ async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collect
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
-    """When an owner that RBAC forbids reading orphaned an object several reconciles ago, it should not restore the
-    reference.
+    """When an owner was deleted with --cascade=orphan several reconciles ago and RBAC forbids reading it, a write
+    should not put its owner reference back, and the log should suggest allowing `get`.
     """
     server.forbid(SECRETS)
     runs = []
@@ -360,7 +368,9 @@ async def test_owner_is_set_at_once_during_a_background_deletion(server):
 
 
 async def test_owner_in_the_dependents_namespace_is_accepted(server):
-    """When a singleton or a reconcile writes to another namespace, it should accept an owner in that namespace."""
+    """When a ConfigMap is applied outside the reconciled object's namespace, or from `Manager.singleton`, an owner
+    reference to an object in the ConfigMap's own namespace should be accepted.
+    """
     owner = reference(server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "other"}}))
 
     def body(name):

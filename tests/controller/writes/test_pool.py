@@ -62,7 +62,9 @@ def end(server, name, how):
     ],
 )
 async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, victims, how):
-    """When worker pods are deleted or fail every five seconds, it should replace each at once, without a warning."""
+    """When a controller maintains a pool of pods and some are deleted or fail every five seconds, it should replace
+    them at once, without warning of repeated creates.
+    """
     rng = random.Random(0)
     async with pool_of(server, workers):
         await asyncio.sleep(5)
@@ -105,7 +107,9 @@ def crash_new_pods(server, how, lifetimes):
 @pytest.mark.parametrize("how", ["fails", "is deleted"])
 @pytest.mark.parametrize(("workers", "shortest", "longest"), [(1, 0, 0), (1, 2, 2), (5, 0.1, 2)])
 async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, workers, shortest, longest):
-    """When worker pods fail or are deleted within two seconds of their creation, it should back off and warn."""
+    """When a controller maintains a pool of pods and every new pod fails or is deleted within two seconds, it should
+    create replacements with backoff, and warn once.
+    """
     rng = random.Random(0)
     crash_new_pods(server, how, [rng.uniform(shortest, longest) for _ in range(1000)])
     async with pool_of(server, workers):
@@ -118,7 +122,9 @@ async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, worke
 
 
 async def test_backoff_ends_after_a_crash_loop(server):
-    """When a crash loop is over, the backoff should end although a healthy worker is deleted every ten seconds."""
+    """When a controller has backed off because its new pods kept crashing, and the crashes stop, it should refill its
+    pool of pods, even while one healthy pod is deleted every ten seconds.
+    """
     lifetimes = [0.5] * 1000
     crash_new_pods(server, "fails", lifetimes)
     async with pool_of(server, 8):
@@ -164,7 +170,9 @@ async def _without_events(exchange, proceed):
 
 
 async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, caplog):
-    """When an object with a fixed name is deleted every five seconds, it should be replaced at once."""
+    """When another client deletes a ConfigMap every five seconds and the reconcile recreates it under the same name,
+    the controller should neither back off nor warn.
+    """
     server.create(WEBSITES, website())
 
     async def reconcile(_, context):
@@ -179,7 +187,9 @@ async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, capl
 
 
 async def test_pool_fills_with_one_create_per_reconcile(server):
-    """When each reconcile creates one missing pod and pods live for 100 s, the pool should still fill and stay full."""
+    """When each reconcile creates only one missing pod and every pod is deleted after 100 s, the backoff for repeated
+    creates should not keep the controller from reaching and maintaining ten pods.
+    """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
     crash_new_pods(server, "is deleted", [100] * 1000)

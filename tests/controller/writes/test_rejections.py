@@ -58,7 +58,9 @@ async def test_proxy_404_on_a_status_patch_does_not_blame_the_crd(server):
     ],
 )
 async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field, reason, strategy, has_advice):
-    """When the server forbids a field that nobody owns and the body lacks, the error should name the patch that removes it."""
+    """When an apply is rejected because of a leftover server default, such as `rollingUpdate` after a switch to the
+    Recreate strategy, the error should show the patch that removes that field.
+    """
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
     live = {"metadata": metadata, "spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
@@ -81,8 +83,8 @@ async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field
     [("only allowed for updateStrategy 'RollingUpdate'", True), ("must be greater than minReadySeconds", False)],
 )
 async def test_error_suggests_removal_only_if_the_field_must_be_absent(server, message, has_advice):
-    """When the server rejects a defaulted field as invalid, it should suggest removing the field only if it must be
-    absent.
+    """When an apply is rejected because of a field that the server defaulted, the error should suggest removing the
+    field if the server says "only allowed for ...", but not if it says "must be greater than ...".
     """
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     live = {"metadata": {"name": "b", "namespace": "shop", "managedFields": [entry]}, "spec": {"kept": 1}}
@@ -106,7 +108,9 @@ def untracked(server):
 @pytest.mark.usefixtures("untracked")
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, caplog):
-    """When an object has no managedFields, its fields should be taken before the body is first applied."""
+    """When an object has no managedFields, `apply(take_fields_of=["before-first-apply"])` should first take ownership
+    of the existing fields, so that a single apply removes those that the body omits.
+    """
     async with stepping(server, setup) as step:
         result = await step(lambda context: context.apply(CONFIG_MAPS, config_map(), adopt=True, take_fields_of=FIRST))
     assert step.requests.endswith("peek!, patch!, apply!")
@@ -120,7 +124,9 @@ async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, 
 
 @pytest.mark.usefixtures("untracked")
 async def test_untracked_fields_of_another_controller_are_not_taken(server):
-    """When an object without managedFields has another controller, it should raise and take no fields."""
+    """When an object has no managedFields and belongs to another controller,
+    `apply(take_fields_of=["before-first-apply"])` should raise ValueError and leave the object's data unchanged.
+    """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [owner], "managedFields": [{}]}}, namespace="shop")
     async with stepping(server) as step:
@@ -131,8 +137,8 @@ async def test_untracked_fields_of_another_controller_are_not_taken(server):
 
 @pytest.mark.usefixtures("untracked")
 async def test_rejected_untracked_field_suggests_before_first_apply(server):
-    """When a field of an object without managedFields causes a rejection, it should suggest
-    take_fields_of=['before-first-apply'].
+    """When an apply is rejected because of a stored field of an object without managedFields, the error should suggest
+    `take_fields_of=['before-first-apply']`, the manager to which the server assigns such fields.
     """
     rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
     server.faults.add(match(name="c", when=is_write), rejection)
@@ -152,8 +158,8 @@ async def test_rejected_untracked_field_suggests_before_first_apply(server):
     ],
 )
 async def test_dry_run_is_sent_only_if_an_untracked_field_may_be_the_cause(server, field, message, dry_runs):
-    """When an apply to an object without managedFields is rejected, it should send a dry-run apply only if a field
-    outside the body may be the cause.
+    """When an apply to an object without managedFields gets a 422, `Context.apply` should investigate with an extra dry
+    run only if a stored field that the body omits could be the cause.
     """
     stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
     body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})

@@ -48,8 +48,8 @@ def reporting(patch, *conditions, **options):
     ids=["cached", "metadata only", "no cache"],
 )
 async def test_conditions_are_merged_into_another_objects_status(server, setup, first, again):
-    """When a condition is set on another object, it should keep other types, add lastTransitionTime and
-    observedGeneration, and skip a repeat.
+    """When `patch_object` sets a condition on an object other than the one being reconciled, it should fill in
+    lastTransitionTime and observedGeneration, and keep the other conditions. Repeating the call should send no patch.
     """
     async with stepping(server, setup) as step:
         assert [await step.sends(reporting({"status": {"size": 1}}, READY)) for _ in range(2)] == [first, again]
@@ -59,7 +59,9 @@ async def test_conditions_are_merged_into_another_objects_status(server, setup, 
 
 
 async def test_singleton_sets_a_condition_with_an_empty_patch(server):
-    """When a singleton sets only a condition, an empty patch should be enough."""
+    """When a singleton (a reconcile loop that is tied to no object) calls `patch_object` with an empty status patch and
+    a `Condition`, the condition should be added to the target's status.
+    """
 
     async def report(context):
         await context.patch_object(POOLS, "p", {}, READY, namespace="shop", subresource="status")
@@ -82,7 +84,9 @@ async def test_retry_keeps_new_conditions_and_the_observed_generation(server, se
 
 
 async def test_observed_generation_argument_overrides_the_cache(server):
-    """When the caller states the generation that it read, the condition should get that one although the cache is newer."""
+    """When `patch_object` sets a condition with `observed_generation=1`, the condition's observedGeneration should be
+    1, although the cached object is at generation 2.
+    """
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:
         result = await step(reporting({}, READY, observed_generation=1))
@@ -90,7 +94,9 @@ async def test_observed_generation_argument_overrides_the_cache(server):
 
 
 async def test_replace_removes_omitted_keys_in_another_objects_status(server):
-    """When replace=True is given, a map should have exactly the given keys, and a null status should remove the status."""
+    """When `patch_object(subresource="status", replace=True)` writes the map `status.zones`, stored keys that the new
+    map omits should be removed. `{"status": None}` should clear the whole status.
+    """
     async with stepping(server) as step:
         await step(reporting({"status": {"zones": {"b": 1}}}, replace=True))
         assert status_of(server) == {"conditions": [THEIRS], "zones": {"b": 1}}
@@ -110,7 +116,9 @@ async def test_replace_removes_omitted_keys_in_another_objects_status(server):
     ],
 )
 async def test_invalid_status_arguments_raise_before_any_request(server, arguments, options, error, message):
-    """When conditions, replace or observed_generation are misused, it should raise and send nothing."""
+    """When `patch_object` gets invalid status arguments, such as a condition without `subresource="status"`, it should
+    raise and send no request.
+    """
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
             await step(lambda context: context.patch_object(POOLS, "p", *arguments, **options))
@@ -118,7 +126,9 @@ async def test_invalid_status_arguments_raise_before_any_request(server, argumen
 
 
 async def test_condition_on_a_missing_object_raises_404(server):
-    """When the object does not exist, it should raise 404."""
+    """When `patch_object` sets a status condition on an object that does not exist, it should raise a 404 that names
+    the object.
+    """
     server.delete(POOLS, "p", namespace="shop")
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="404.*shop/p not found"):
@@ -240,7 +250,9 @@ async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog)
 
 
 async def test_observed_generation_comes_from_the_patched_object(server):
-    """When another object has another generation than the reconciled one, its conditions should get its own."""
+    """When `patch_object` sets a condition, its observedGeneration should be the generation of the patched object, and
+    not that of the object being reconciled.
+    """
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:
         assert (await step(reporting({}, READY)))["status"]["conditions"][-1]["observedGeneration"] == 2

@@ -61,7 +61,9 @@ def patching(patch):
 
 @pytest.mark.usefixtures("child")
 async def test_noop_is_proven_by_the_informer_of_the_objects_namespace(server):
-    """When only the second informer covers the object's namespace, its cache should prove a no-op."""
+    """When two ConfigMap informers watch different namespaces, `patch_object` should consult the one for the target's
+    namespace, and skip a patch that would change nothing.
+    """
 
     def setup(manager, _):
         for namespace in (["other", "third"], "shop"):
@@ -72,7 +74,9 @@ async def test_noop_is_proven_by_the_informer_of_the_objects_namespace(server):
 
 
 async def test_cache_of_another_api_group_does_not_skip_a_patch(server):
-    """When another API group has the same plural and an object of the same name, its cache should prove nothing."""
+    """When two API groups both have a Website named "a", a patch of one should not be skipped as a no-op just because
+    the other, cached Website already has the patched value.
+    """
     others = Resource("other.test", "v1", "websites", kind="Website")
     server.add_resource(others)
     server.create(others, website(domain="other"))
