@@ -121,6 +121,8 @@ class EventRecorder:
             if len(self._series) > _KNOWN:
                 self._series.popitem(last=False)
         self._series.move_to_end(digest)
+        if warning:
+            series.event["type"] = "Warning"
         if not series.unwritten:
             if self._unwritten.full():  # Events arrive faster than we write them, or the server is down
                 return
@@ -177,6 +179,8 @@ class EventRecorder:
             known = await self._send("PATCH", EVENTS.path(namespace, name), {"lastTimestamp": stamp}, unless=is_gone)
             series.written = known.get("count") or 1 if known is not None else 0
         patch = {"count": series.written + count, "lastTimestamp": stamp}
+        if event["type"] == "Warning":
+            patch["type"] = "Warning"  # the earlier occurrences may have been Normal
         if await self._send("PATCH", EVENTS.path(namespace, name), patch, unless=is_gone) is not None:
             series.written += count
         else:  # the Event has expired, which happens an hour after its last update

@@ -161,3 +161,17 @@ async def test_routine_events_do_not_suppress_the_unreadable_warning(server, war
         server.patch(WEBSITES, "a", {"spec": {"ttl": "soon"}}, namespace="shop")
         await asyncio.sleep(15)
     assert {one["reason"]: one["count"] for one in server.objects(EVENTS)} == {"Checked": 25, "Unreadable": 1}
+
+
+@pytest.mark.parametrize("processes", [[[False, True, False]], [[False], [True], [False]]], ids=["one", "restarts"])
+async def test_event_that_repeats_as_a_warning_becomes_a_warning(server, processes):
+    """When a Normal Event is repeated as a Warning, it should become a Warning and stay one."""
+    for occurrences in processes:
+        async with stepping(server) as step:
+            for warning in occurrences:
+
+                async def act(context, warning=warning):
+                    context.event("Said", "hello", warning=warning)
+
+                await step(act)
+    assert [(event["type"], event["count"]) for event in server.objects(EVENTS)] == [("Warning", 3)]
