@@ -38,7 +38,7 @@ class Baseline:
         instance: The model instance that the caller received, if any.
         version: The resourceVersion after the last write before which no other client is known to have written.
         version_after_status: The resourceVersion after the writes that provably changed nothing but our own status.
-        uncertain: The fields of failed writes that may have been stored nevertheless.
+        uncertain: The fields of failed or cancelled writes that may have been stored nevertheless.
     """
 
     read: KubeObject
@@ -64,6 +64,10 @@ class Baseline:
     def add_fields(self, fields: Mapping[str, Any], result: KubeObject | None) -> None:
         """Add the fields of a successful write, with the values that they have in its result if that is known."""
         self._unmerged.append((fields, result))
+
+    def add_uncertain(self, fields: Mapping[str, Any]) -> None:
+        """Add the fields of a write whose outcome the caller does not know."""
+        self.uncertain.update(path for path, value in leaves(fields) if value != {})
 
     def add_version(self, before: str, after: str, *, is_only_status: bool) -> None:
         """Note that a write which was planned against one resourceVersion has resulted in another."""

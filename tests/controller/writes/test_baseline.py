@@ -400,3 +400,42 @@ async def test_exact_accepts_a_field_that_the_cache_omits(server, options):
         manager.controller(manager.factory.informer(WEBSITES, **options), reconcile)
         await asyncio.sleep(5)
     assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}
+
+
+async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
+    """When a JSON Patch replaces a map with what `decode` has left of it, it should remove the other keys."""
+    create(server, {})
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+    def without_data(obj: KubeObject) -> KubeObject:
+        return KubeObject.parse(json.dumps(obj.to_dict() | {"data": {}}).encode())
+
+    async def act(_, context):
+        await asyncio.sleep(1)
+        await context.json_patch(CONFIG_MAPS, "c", [{"op": "replace", "path": "/data", "value": {}}])
+
+    await once(server, act, lambda manager, _: manager.factory.informer(CONFIG_MAPS, decode=without_data))
+    assert not server.objects(CONFIG_MAPS)[0].get("data")
+
+
+async def test_cancelled_spec_patch_can_be_set_back(server):
+    """When the caller stops waiting for a patch and then patches the spec that it read, it should undo that patch."""
+
+    async def act(site, context):
+        edit(server, spec={"weight": 2})
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await context.patch({"spec": {"size": 2}})
+        await context.patch({"spec": site.spec})
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+
+
+async def test_gathered_spec_patches_keep_both_changes(server):
+    """When concurrent patches change different fields in copies of one spec, neither should undo the other."""
+
+    async def act(site, context):
+        copies = [evolve(site.spec, size=2), evolve(site.spec, weight=2), site.spec]
+        await asyncio.gather(*(context.patch({"spec": spec}) for spec in copies))
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"size": 2, "weight": 2}

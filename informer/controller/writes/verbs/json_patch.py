@@ -110,6 +110,11 @@ class _JsonPatch(MergePatch):
 
     # ------------------------------------------------------------------ stage 2: detect a no-op
 
+    def _can_remove(self, patch: Mapping[str, Any]) -> bool:
+        """Count a written map too, because an operation replaces it as a whole."""
+        values = (merge_patch.value_at(patch, path) for path in self._operations.written)
+        return super()._can_remove(patch) or any(isinstance(value, dict) for value in values)
+
     def _is_noop(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
         if state.uid != self._uid or not self._shows_patched_fields(state, patch):
             return False
