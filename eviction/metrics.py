@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from eviction.decide.arguments import require_method
+from eviction.decide.arguments import require_key, require_member
 from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class EvictionMetrics:
     def __init__(self, registry: CollectorRegistry, /, *, throttle: EvictionThrottle) -> None:
         from prometheus_client import Counter, Histogram  # noqa: PLC0415 - importing `eviction` must not import prometheus_client
 
-        require_method("registry", registry, "register", "a CollectorRegistry")
+        require_member("registry", registry, "register", "a CollectorRegistry")
         self._throttle = throttle
         self._lock = threading.Lock()
         self._released: OrderedDict[Hashable, float] = OrderedDict()
@@ -77,6 +77,7 @@ class EvictionMetrics:
 
     def attempted(self, result: str, seconds: float) -> None:
         """Record one eviction request: its `Outcome` or `RefusalKind`, and its duration in seconds."""
+        require_member("seconds", seconds, "__float__", "a number")
         self._attempts.labels(str(result)).inc()
         self._seconds.observe(seconds)
 
@@ -86,6 +87,7 @@ class EvictionMetrics:
 
     def released(self, key: Hashable) -> None:
         """Start measuring the key's resume latency, because a PodDisruptionBudget now allows its eviction."""
+        require_key("key", key)
         now = self._throttle.now()
         with self._lock:
             self._released[key] = now
@@ -97,6 +99,7 @@ class EvictionMetrics:
         """Record the end of an attempt. If the key was released in the last ten minutes and is no longer blocked,
         record its resume latency.
         """
+        require_key("key", key)
         with self._lock:
             since = self._released.get(key) if blocked else self._released.pop(key, None)
         if since is None or blocked:

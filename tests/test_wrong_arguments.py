@@ -1,15 +1,31 @@
 """A call that fails because an argument has the wrong type names that argument."""
 
 import re
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 import eviction
-from informer import InformerError, InformerOptions, SharedInformer, blocking
+from informer import (
+    DegradedListerWatcher,
+    Duration,
+    InformerError,
+    InformerFactory,
+    InformerOptions,
+    KubeObject,
+    ListOptions,
+    Metadata,
+    Quantity,
+    SharedInformer,
+    blocking,
+    testing,
+)
 from informer.client.connection.errors import ConfigError
 from informer.resources import PODS, SECRETS
-from tests.wrong_arguments import error_of, errors_by_argument, targets
+from informer.testing.eviction import FakeEvictions
+from tests.wrong_arguments import error_of, errors_by_argument, is_blocking, targets
 
 # The words with which a message may describe an argument instead of giving its name. Most of these are positional.
 DESCRIPTIONS = {
@@ -28,31 +44,53 @@ DESCRIPTIONS = {
     "nodes": "a node",
     "pods": "the pod",
     "resource_version": "the resource version",
-    "text": "name a resource|the document",
-    **dict.fromkeys(("live", "items", "type", "status"), r"the arguments? of \w+\(\)"),
+    "text": "name a resource|the document|not a (duration|quantity)",
+    "parts": r"days component|Duration\(\) does not take",
+    "value": "not a quantity",
+    "words": "allow must",
+    **dict.fromkeys(("budget", "updated"), "a PodDisruptionBudget must"),
+    **dict.fromkeys(("live", "items", "type", "status", "refusal"), r"the arguments? of [\w.]+\(\)"),
     **dict.fromkeys(("job", "pod", "workload"), "cannot read a"),
 }
-# A model's converter or a `decode` function calls these with the cluster's data. Their errors then become the reason of a
-# quarantine, whose text must not change.
-PARSERS = re.compile(r"informer\.(Duration|Quantity|Metadata|ObjectMeta|KubeObject)(\.parse)?")
 # The value was accepted, but names an object, an index, a node or a context that does not exist.
-NOT_FOUND = (InformerError, KeyError, ConfigError, eviction.DrainError)
+NOT_FOUND = (InformerError, KeyError, ConfigError, eviction.DrainError, testing.StatusError)
+# These errors do not name their argument. Whether the call fails depends on the state or on the value's contents, so a
+# check of the type would reject calls that work.
+UNNAMED = {
+    "api_source.selects": {"labels"},
+    "degraded_source.selects": {"labels"},
+    "budgets.waiting": {"since"},
+    "server.kubeconfig": {"token"},
+    "faults.status_answer": {"causes"},
+    "testing.StatusError": {"details", "metadata", "headers"},
+    "server.role": {"name"},
+    "source.create": {"name", "spec", "namespace", "labels"},
+    "source.update": {"spec", "labels"},
+    "testing.eviction.budget": {"match_labels"},
+}
 
 
 def names(error, argument):
     pattern = rf"\b{argument}\b" + (f"|{DESCRIPTIONS[argument]}" if argument in DESCRIPTIONS else "")
-    return isinstance(error, TypeError | ValueError) and re.search(pattern, str(error))
+    message = str(error) if isinstance(error, TypeError | ValueError) else ""
+    return any(re.search(pattern, text) for text in (message, *getattr(error, "__notes__", ())))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("target", [target for target in targets() if not PARSERS.fullmatch(target)])
+@pytest.mark.parametrize(
+    "target",
+    [pytest.param(target, marks=[pytest.mark.real_time] if is_blocking(target) else []) for target in targets()],
+)
 async def test_error_names_the_argument_of_the_wrong_type(target):
     """When a dict, a string, None or a timedelta makes a call fail, it should raise an error that names the argument."""
     assert await error_of(target, {}) is None, "add the valid arguments to tests/wrong_arguments.py"
     unclear = [
         f"{argument}={kind}: {error!r}"
         for (argument, kind), error in (await errors_by_argument(target)).items()
-        if error is not None and not isinstance(error, NOT_FOUND) and not names(error, argument)
+        if error is not None
+        and not isinstance(error, NOT_FOUND)
+        and not names(error, argument)
+        and argument not in UNNAMED.get(target, ())
     ]
     assert not unclear, "\n".join(unclear)
 
@@ -86,3 +124,105 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
     """
     with eviction.EvictionThrottle().acquire(dict) as permit:
         assert permit.key is dict
+
+
+@pytest.mark.parametrize(
+    ("parse", "reason"),
+    [
+        (Duration.parse, "descriptor '__str__'"),
+        (Duration.of, "has no attribute 'days'"),
+        (Quantity.parse, "descriptor 'strip'"),
+        (Quantity, "conversion from NoneType"),
+        (KubeObject.parse, "a bytes-like object is required"),
+        (lambda value: Metadata(labels=value), "is not iterable"),
+    ],
+)
+async def test_note_on_an_argument_stays_out_of_the_quarantine_reason(parse, reason):
+    """When a `decode` function passes None to a parser, it should report the original error without the note."""
+    source = testing.FakeListerWatcher(PODS)
+    source.create("a")
+    degraded = DegradedListerWatcher(source, decode=lambda _: parse(None))
+    await degraded.list(ListOptions())
+    [problem] = degraded.quarantine["default/a"].problems
+    assert reason in problem.reason
+    assert "must be" not in problem.reason
+
+
+class Indexed:
+    """An iterable that has no `__iter__`."""
+
+    def __init__(self, *items):
+        self.items = items
+
+    def __getitem__(self, index):
+        return self.items[index]
+
+
+async def test_pods_may_be_an_iterable_with_only_getitem():
+    """When the pods can be iterated only through `__getitem__`, it should select and evict them."""
+    async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
+        FakeEvictions(server)
+        pods = Indexed(server.create(PODS, {"metadata": {"name": "a"}}))
+        assert [pod.name for pod in eviction.pods_to_evict(pods, force=True)] == ["a"]
+        result = await eviction.evict_node(api, "a", pods, throttle=eviction.EvictionThrottle())
+    assert [one.outcome for one in result.results] == [eviction.Outcome.EVICTED]
+
+
+async def test_evict_node_accepts_partial_test_doubles():
+    """When a test double has only the methods that `evict_node` calls on that path, it should accept the double."""
+    expired = eviction.Deadline.since(datetime.now(UTC), 0, zero="expired")
+    async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
+        pods = [server.create(PODS, {"metadata": {"name": "a"}})]
+
+        throttle = Mock(["peek"])
+        await eviction.evict_node(api, "a", pods, throttle=throttle, deadline=expired, budgets={}, metrics={})
+        throttle.peek.assert_called_once_with("a")
+
+        throttle = Mock(["forget"])
+        await eviction.evict_node(api, "a", [], throttle=throttle, budgets=Mock(["forget"]), metrics={})
+        throttle.forget.assert_called_once_with("a")
+
+        throttle, budgets, metrics = eviction.EvictionThrottle(), Mock(["release_finished"]), Mock(["throttled"])
+        with throttle.acquire("a"):
+            await eviction.evict_node(api, "a", pods, throttle=throttle, budgets=budgets, metrics=metrics)
+        metrics.throttled.assert_called_once()
+
+
+def test_disabled_throttle_accepts_an_unhashable_key():
+    """When the throttle is turned off, and so stores no keys, it should grant a permit for an unhashable key."""
+    throttle = eviction.EvictionThrottle(0)
+    assert throttle.peek({}) is None
+    assert throttle.acquire({})
+
+
+async def test_factory_checks_its_options_on_first_use():
+    """When a factory's options are a dict, it should start, and name the argument once an informer needs them."""
+    async with (
+        testing.FakeApiServer([PODS]) as server,
+        server.api_client() as api,
+        InformerFactory(api, options={}) as factory,
+    ):
+        with pytest.raises(TypeError, match="options must be an InformerOptions, not dict"):
+            factory.informer(PODS)
+
+
+def test_informer_accepts_a_partial_double_of_its_options():
+    """When the options have only the field that the constructor reads, it should construct the informer."""
+    assert SharedInformer(testing.FakeListerWatcher(PODS), options=SimpleNamespace(name="a")).name == "pods.v1 (a)"
+
+
+async def test_withheld_accepts_an_unhashable_namespace_with_a_single_cache():
+    """When an informer has one cache for all namespaces, it should find nothing withheld in an unhashable namespace."""
+    async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
+        await pods.wait_for_sync()
+        assert pods.lister.withheld(namespace=["shop"]) == []
+
+
+async def test_delete_leaves_a_serializable_uid_to_the_server():
+    """When the uid of a delete is not a string but can be sent as JSON, it should not be rejected by the library."""
+    assert await error_of("context.delete", {"uid": {"a": "b"}}) is None
+
+
+async def test_dict_as_a_finalizer_name_raises_value_error():
+    """When a finalizer's name is a dict, it should raise ValueError, as for any name without a domain."""
+    assert isinstance(await error_of("controller.finalizer", {"name": {}}), ValueError)

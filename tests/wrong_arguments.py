@@ -2,18 +2,21 @@
 
 import asyncio
 import inspect
-import json
-from contextlib import asynccontextmanager
+import os
+from contextlib import AsyncExitStack, asynccontextmanager, chdir, contextmanager
 from datetime import UTC, datetime, timedelta
 from enum import Enum
 from itertools import product
+from tempfile import TemporaryDirectory
+from unittest import mock
 
 from prometheus_client import CollectorRegistry
 
-import eviction
+import eviction.blocking
 import informer
-from informer import conditions, controller, testing
-from informer.resources import CONFIG_MAPS, NODES, PODS
+from informer import blocking, conditions, controller, testing
+from informer.resources import CONFIG_MAPS, NODES, PODS, SECRETS
+from informer.testing import faults
 from informer.testing.eviction import BUDGETS, FakeEvictions
 
 WRONG = {"dict": {"zz": "zz"}, "str": "zz", "None": None, "timedelta": timedelta(seconds=5)}
@@ -24,6 +27,9 @@ MODULES = {
     "controllers": controller,
     "eviction": eviction,
     "testing": testing,
+    "faults": faults,
+    "blocking": blocking,
+    "blocking_eviction": eviction.blocking,
 }
 METHODS = {
     "informer.Resource": "parse",
@@ -35,22 +41,44 @@ METHODS = {
     "eviction.Requeue": "after from_result",
     "eviction.PodRef": "of",
     "factory": "informer remove_informer wait_for_sync",
-    "shared": "add_handler add_index add_namespace changes remove_namespace selects wait_for_sync wait_for_version wait_until",
+    "shared": "add_handler add_index add_namespace reconnect remove_namespace selects wait_for_sync wait_for_version wait_until",
     "shared.lister": "by_index get index_values list withheld",
     "idle": "controller singleton task",
     "controller": "add finalizer on_deleted owns watches",
     "context": "apply create delete event get get_or_create json_patch patch patch_object patch_status resource_for wrote",
-    "queue": "add",
+    "queue": "add done postpone",
     "throttle": "acquire forget mark peek prune release",
     "results": "add collect",
     "deadline": "clamp earliest",
     "drainer": "forget step",
+    "permit": "refused",
+    "budgets": "drop follow forget predict_refusals quarantined set verdict waiting",
+    "metrics": "attempted passed released throttled",
+    "resource": "path",
+    "shard": "has may_have",
+    "kube_object": "get",
+    "check": "allowing",
+    "quarantine": "subscribe",
+    "registration": "wait_for_sync",
+    "backoff": "delay",
+    "singleton": "watches",
+    "api_source": "list selects watch",
+    "degraded_source": "list selects watch",
+    "blocking_factory": "informer remove_informer stop wait_for_sync",
+    "blocking_shared": "add_handler add_index add_namespace reconnect remove_namespace selects wait_for_sync wait_for_version wait_until",
+    "blocking_registration": "wait_for_sync",
+    "testing.eviction": "FakeEvictions budget",
+    "server": "add_resource add_subresource allow compact create delete end_watches expire_watches forbid get kubeconfig"
+    " objects open_watches patch put_raw remove_resource restore role send_to_watches update wait_until",
+    "server.faults": "add",
+    "source": "bookmark count create delete drop_watches fail_lists fail_watches list update watch",
+    "evictions": "deny overload",
 }
 NOT_CALLED = {
     # Only the library constructs these.
-    *("Context", "Controller", "Index", "Lister", "Permit", "Singleton"),
-    # These read the machine's kubeconfig, or own an event loop.
-    *("connect", "run", "VirtualTimeLoop"),
+    *("Context", "Controller", "Index", "Lister", "Permit", "Singleton", "Connection", "Registration", "Exchange"),
+    # These own an event loop.
+    *("run", "VirtualTimeLoop"),
 }
 # The valid arguments that differ from those in `world`.
 OWN_ARGUMENTS = {
@@ -71,6 +99,21 @@ OWN_ARGUMENTS = {
     "controller.on_deleted": {"function": id},
     "context.patch_status": {"status": {}},
     "eviction.pods_to_evict": {"force": True},
+    "blocking.wait_for": {"namespace": "shop"},
+    "blocking.wait_for_deletion": {"namespace": "shop", "name": "gone"},
+    "blocking_shared.add_handler": {"on_add": id},
+    "resource.path": {"namespace": "shop"},
+    "metrics.attempted": {"result": "evicted"},
+    "faults.status_answer": {"code": 500},
+    **{f"server.{verb}": {"namespace": "shop"} for verb in ("delete", "get", "patch", "put_raw")},
+    "server.create": {"obj": {"metadata": {"name": "b", "namespace": "shop"}}},
+    "server.restore": {"version": 1},
+    "server.wait_until": {"condition": lambda: True},
+    "server.faults.add": {"match": testing.Match(), "faults": faults.Pass()},
+    "server.add_resource": {"resource": SECRETS},
+    "throttle.prune": {"mark": 0},
+    "budgets.predict_refusals": {"pods": []},
+    "source.create": {"name": "b"},
 }
 
 
@@ -83,17 +126,52 @@ def targets():
 
 
 def _is_called(name, value):
-    if name in NOT_CALLED or getattr(value, "_is_protocol", False):
+    if name in NOT_CALLED or value is blocking.SharedInformer or getattr(value, "_is_protocol", False):
         return False
-    return inspect.isfunction(value) or (inspect.isclass(value) and not issubclass(value, BaseException | Enum))
+    return inspect.isfunction(value) or (
+        inspect.isclass(value) and not issubclass(value, Enum) and _has_signature(value)
+    )
+
+
+def _has_signature(cls):
+    """Return False for an exception that inherits the built-in constructor, which accepts anything."""
+    return not issubclass(cls, BaseException) or inspect.isfunction(cls.__init__)
+
+
+def is_blocking(target):
+    """Return whether the target blocks its thread, and so needs a server that runs in real time."""
+    return target.startswith("blocking")
 
 
 async def _nothing(*_):
     pass
 
 
+@contextmanager
+def _default_kubeconfig(server):
+    """Make the fake server the default cluster, so that no call can read the machine's kubeconfig."""
+    with TemporaryDirectory() as folder, chdir(folder):
+        path = server.kubeconfig(f"{folder}/kubeconfig")
+        with mock.patch.dict(os.environ, KUBECONFIG=str(path)):
+            yield path
+
+
+@contextmanager
+def _blocking_objects():
+    with blocking.connect() as client, blocking.InformerFactory(client) as factory:
+        shared = factory.informer(CONFIG_MAPS, namespace=["shop"])
+        shared.wait_for_sync()
+        yield {
+            "client": client,
+            "informer": shared,
+            "blocking_factory": factory,
+            "blocking_shared": shared,
+            "blocking_registration": shared.add_handler(on_add=id),
+        }
+
+
 @asynccontextmanager
-async def world():
+async def world(target):
     """Yield valid values by parameter name, and the objects whose methods are called, while a reconcile is running."""
     contexts, finished = asyncio.Queue(), asyncio.Event()
 
@@ -101,8 +179,13 @@ async def world():
         contexts.put_nowait(context)
         await finished.wait()
 
-    async with testing.FakeApiServer([CONFIG_MAPS, NODES, PODS, BUDGETS]) as server, server.api_client() as api:
-        FakeEvictions(server)
+    async with (
+        testing.FakeApiServer([CONFIG_MAPS, NODES, PODS, BUDGETS]) as server,
+        server.api_client() as api,
+        AsyncExitStack() as stack,
+    ):
+        kubeconfig = stack.enter_context(_default_kubeconfig(server))
+        evictions = FakeEvictions(server)
         server.create(NODES, {"metadata": {"name": "a"}})
         obj = server.create(CONFIG_MAPS, {"metadata": {"name": "a", "namespace": "shop"}})
         pod = server.create(PODS, {"metadata": {"name": "a", "namespace": "shop"}})
@@ -113,12 +196,35 @@ async def world():
             manager.controller(manager.factory.informer(PODS), reconcile)
             running = asyncio.create_task(manager.run())
             other = idle.factory.informer(PODS)
+            now = datetime.now(UTC)
+            source = testing.FakeListerWatcher(PODS)
+            source.create("a")
+            queue = controller.WorkQueue()
+            queue.add("a")
+            throttle = eviction.EvictionThrottle()
+            api_source = informer.ApiListerWatcher(api, PODS, label_selector="a=b", shard=informer.Shard(0, 2))
             values = {
                 **settings,
-                **dict.fromkeys(("name", "node", "plural", "group", "uid", "value", "expected", "message"), "a"),
-                **dict.fromkeys(("timeout", "delay", "seconds", "total", "requeue_after"), 5),
+                **dict.fromkeys(
+                    ("name", "node", "plural", "group", "uid", "value", "expected", "message", "field"), "a"
+                ),
+                **dict.fromkeys(
+                    (
+                        "timeout",
+                        "delay",
+                        "seconds",
+                        "total",
+                        "requeue_after",
+                        "silent_for",
+                        "failures",
+                        "count",
+                        "limit",
+                        "allowed",
+                    ),
+                    5,
+                ),
                 **dict.fromkeys(("reconcile", "function", "list_objects", "watch_objects"), _nothing),
-                **dict.fromkeys(("condition", "predicate", "wake", "rule"), lambda _: True),
+                **dict.fromkeys(("condition", "predicate", "wake", "rule", "callback"), lambda _: True),
                 **dict.fromkeys(("obj", "answer"), obj),
                 "pod": pod,
                 "job": {"kind": "Job"},
@@ -128,14 +234,14 @@ async def world():
                 "body": {"metadata": {"name": "b"}},
                 "manifest": obj,
                 **dict.fromkeys(("type", "reason"), "Ready"),
-                **dict.fromkeys(("problems", "keys", "operations", "live"), ()),
+                **dict.fromkeys(("problems", "keys", "operations", "live", "words"), ()),
                 "api_client": api,
                 "server": server,
                 "resource": CONFIG_MAPS,
-                "source": testing.FakeListerWatcher(PODS),
+                "source": source,
                 "factory": idle.factory,
-                "informer": idle.factory.informer(CONFIG_MAPS),
-                "throttle": eviction.EvictionThrottle(),
+                "informer": idle.factory.informer(BUDGETS),
+                "throttle": throttle,
                 "registry": CollectorRegistry(),
                 "pods": [pod],
                 "nodes": ["a"],
@@ -151,14 +257,26 @@ async def world():
                 "raw": b'{"metadata": {"name": "a"}}',
                 "started_at": datetime.now(UTC),
                 "crd": {"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": {"type": "object"}}}]}},
-                "kubeconfig": json.dumps(
-                    {
-                        "current-context": "a",
-                        "contexts": [{"name": "a", "context": {"cluster": "a"}}],
-                        "clusters": [{"name": "a", "cluster": {"server": server.url}}],
-                    }
+                "kubeconfig": kubeconfig.read_text(),
+                "item": await queue.get(),
+                "result": eviction.DrainResult({}) if target == "eviction.DrainError" else eviction.Requeue.DONE,
+                "options": informer.WatchOptions(resource_version="1")
+                if target.endswith(".watch")
+                else informer.ListOptions(),
+                "labels": {"a": "b"},
+                "match_labels": {"a": "b"},
+                "entry": informer.QuarantinedObject(
+                    BUDGETS, "shop/a", "a", "1", (), now, now, 1, informer.ObjectMeta()
                 ),
+                "data": b"",
+                "verb": "list",
+                "budget": testing.eviction.budget("a", {"a": "b"}, allowed=1),
+                "refusal": eviction.classify_refusal(OSError()),
             }
+            if is_blocking(target):
+                objects = _blocking_objects()
+                values |= await asyncio.to_thread(objects.__enter__)
+                stack.push_async_callback(asyncio.to_thread, objects.__exit__, None, None, None)
             owners = (
                 values
                 | MODULES
@@ -167,7 +285,20 @@ async def world():
                     "idle": idle,
                     "controller": idle.controller(other, _nothing, name="first"),
                     "context": await contexts.get(),
-                    "queue": controller.WorkQueue(),
+                    "queue": queue,
+                    "evictions": evictions,
+                    "permit": throttle.acquire("other"),
+                    "budgets": eviction.BudgetIndex(throttle, wake=id),
+                    "metrics": eviction.EvictionMetrics(CollectorRegistry(), throttle=throttle),
+                    "shard": informer.Shard(0, 2),
+                    "kube_object": informer.KubeObject.parse(values["raw"]),
+                    "check": informer.checks.duration("spec.ttl"),
+                    "quarantine": informer.Quarantine(),
+                    "registration": shared.add_handler(on_add=id),
+                    "backoff": controller.Backoff(),
+                    "singleton": idle.singleton(_nothing, name="single"),
+                    "api_source": api_source,
+                    "degraded_source": informer.DegradedListerWatcher(api_source),
                     "results": eviction.PassResults(),
                     "deadline": eviction.Deadline.since(datetime.now(UTC), 60),
                     "drainer": eviction.Drainer(idle.factory, wake=print),
@@ -192,7 +323,7 @@ def resolve(target, owners):
 async def errors_by_argument(target):
     """Return the exception, or None, of a call with each wrong value in each argument."""
     errors = {}
-    async with world() as shared:
+    async with world(target) as shared:
         function = resolve(target, shared[0])
         # A new world for each call is slow, and constructors do not change it, except by registering metrics.
         can_share = inspect.isclass(function) and function is not eviction.EvictionMetrics
@@ -204,7 +335,7 @@ async def errors_by_argument(target):
 
 async def error_of(target, replaced):
     """Call a target with valid arguments, except for those in `replaced`, and return its exception or None."""
-    async with world() as (owners, values):
+    async with world(target) as (owners, values):
         return await _call(target, replaced, owners, values)
 
 
@@ -214,6 +345,8 @@ async def _call(target, replaced, owners, values):
     positional, named = [], {}
     for name, parameter in inspect.signature(function).parameters.items():
         is_optional = parameter.default is not parameter.empty or parameter.kind.name.startswith("VAR_")
+        if parameter.kind is parameter.VAR_POSITIONAL:  # the arguments before it cannot be passed by name
+            positional += [named.pop(earlier) for earlier in [*named]]
         if parameter.kind is parameter.POSITIONAL_ONLY and is_optional:
             positional.append(given.get(name, parameter.default))
         elif name in given or not is_optional:
@@ -224,10 +357,15 @@ async def _call(target, replaced, owners, values):
                 named[name] = value
     try:
         async with asyncio.timeout(60):
-            result = function(*positional, **named)
+            if is_blocking(target):
+                result = await asyncio.to_thread(function, *positional, **named)
+            else:
+                result = function(*positional, **named)
             if inspect.isawaitable(result):
                 await result
-            elif target == "informer.connect_from_data":
+            elif isinstance(result, blocking.Connection):
+                await asyncio.to_thread(result.close)
+            elif target.startswith("informer.connect") or target.endswith(".watch"):
                 async with result:
                     pass
     except Exception as error:

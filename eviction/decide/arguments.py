@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 
-def require_method(name: str, value: object, method: str, expected: str, *, optional: bool = False) -> None:
-    """Raise `TypeError` unless the argument has a method of the expected type, or is None and `optional`.
+def require_member(
+    name: str, value: object, member: str | tuple[str, ...], expected: str, *, optional: bool = False
+) -> None:
+    """Raise `TypeError` unless the argument has a member of the expected type, or is None and `optional`.
 
-    This does not ask for a class, so that mocks and duck types pass.
+    This does not ask for a class, so that mocks and duck types pass. A test double may have only the members
+    that one code path uses, so if the paths differ, pass a tuple with a member for each. One of them is enough.
     """
     if value is None and optional:
         return
-    if getattr(value, method, None) is None:
+    members = (member,) if isinstance(member, str) else member
+    if not any(hasattr(value, one) for one in members):
         raise TypeError(f"{name} must be {expected}, not {type(value).__name__}")
 
 
@@ -20,6 +24,11 @@ def require_key(name: str, value: object) -> None:
         raise TypeError(f"{name} must be hashable, such as the name of a node, not {type(value).__name__}")
 
 
+def require_pods(pods: object) -> None:
+    """Raise `TypeError` unless the argument `pods` can be iterated."""
+    require_member("pods", pods, ("__iter__", "__getitem__"), "a list of pods")
+
+
 def require_clock(clock: object) -> None:
     """Raise `TypeError` unless the argument `clock` is a function."""
-    require_method("clock", clock, "__call__", "a function such as time.monotonic")
+    require_member("clock", clock, "__call__", "a function such as time.monotonic")

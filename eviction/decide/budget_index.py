@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction.decide.arguments import require_method
+from eviction.decide.arguments import require_member, require_pods
 from eviction.decide.budget import MIN_GAP, V1, Budget, BudgetKey, Matches, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
@@ -122,7 +122,7 @@ class BudgetIndex:
         metrics: EvictionMetrics | None = None,
     ) -> None:
         if probe_every is None:
-            require_method("throttle", throttle, "interval", "an EvictionThrottle")
+            require_member("throttle", throttle, "interval", "an EvictionThrottle")
         self._throttle = throttle
         self._wake = wake
         self._probe_every = throttle.interval if probe_every is None else at_least(0.0, probe_every, "probe_every")
@@ -153,6 +153,7 @@ class BudgetIndex:
         Raises:
             ValueError: The informer watches a different resource.
         """
+        require_member("informer", informer, "resource", "a SharedInformer")
         resource = informer.resource
         if resource.plural != "poddisruptionbudgets":
             raise ValueError(
@@ -320,12 +321,14 @@ class BudgetIndex:
             since: The oldest time, on the throttle's clock, from which a cached status is still trusted. The default
                 is `probe_every` seconds ago.
         """
+        require_pods(pods)
         known: dict[PodRef, Refusal] = {}
         groups: dict[BudgetKey, tuple[_Budget, list[PodRef]]] = {}
         with self._lock:
             if since is None:
                 since = self._throttle.now() - self._probe_every + _EARLY
             for pod in pods:
+                require_member("each of the pods", pod, "terminating", "a PodRef")
                 match self._verdict(pod, since):
                     case "blocked", [_, _, *_] as budgets:
                         known[pod] = _several(budgets)

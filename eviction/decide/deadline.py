@@ -22,7 +22,7 @@ from typing import Final, Literal
 
 from attrs import field, frozen
 
-from eviction.decide.arguments import require_clock, require_method
+from eviction.decide.arguments import require_clock, require_member
 from eviction.decide.requeue import Requeue, soonest
 from eviction.decide.seconds import at_least
 
@@ -91,7 +91,7 @@ class Deadline:
     def earliest(*deadlines: Deadline) -> Deadline:
         """Return the deadline that expires first, or `Deadline()` if none of them ever expires."""
         for deadline in deadlines:
-            require_method("each of the deadlines", deadline, "remaining", "a Deadline")
+            require_member("each of the deadlines", deadline, "remaining", "a Deadline")
         running = [(left, deadline) for deadline in deadlines if (left := deadline.remaining()) is not None]
         return min(running, key=lambda pair: pair[0])[1] if running else Deadline()
 
@@ -117,7 +117,7 @@ class Deadline:
             return requeue
         if left <= 0:
             return Requeue(0.0, overdue=-left)
-        require_method("requeue", requeue, "after", "a Requeue, such as Requeue.after(seconds)", optional=True)
+        require_member("requeue", requeue, "after", "a Requeue, such as Requeue.after(seconds)", optional=True)
         return soonest(requeue, Requeue(left, deadline_in=left))
 
     def _seconds_left(self) -> float | None:

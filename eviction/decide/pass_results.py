@@ -21,7 +21,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from eviction.decide.arguments import require_clock, require_method
+from eviction.decide.arguments import require_clock, require_member
 from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
@@ -105,7 +105,7 @@ class PassResults:
         Raises:
             TypeError: `requeue` is neither a `Requeue` nor None.
         """
-        require_method("deadline", deadline, "clamp", "a Deadline", optional=True)
+        require_member("deadline", deadline, "clamp", "a Deadline", optional=True)
         wanted = Requeue.DONE if requeue is None else requeue
         if not isinstance(wanted, Requeue):
             raise TypeError(

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, Self, TypeAlias
 
 from attrs import field, frozen
 
-from eviction.decide.arguments import require_method
+from eviction.decide.arguments import require_pods
 
 FINISHED: Final = frozenset({"Succeeded", "Failed"})
 SHOWN_PODS: Final = 5
@@ -140,7 +140,7 @@ def pods_to_evict(
             is not set.
         TypeError: A pod is a `PodRef`, which lacks the owner references that this function needs.
     """
-    require_method("pods", pods, "__iter__", "a list of pods")
+    require_pods(pods)
     chosen: list[PodRef] = []
     lost: dict[str, list[str]] = {}
     for pod in pods:

@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, cast
 from attrs import define, field, frozen
 from msgspec import Struct
 
-from eviction.decide.arguments import require_clock, require_key
+from eviction.decide.arguments import require_clock, require_key, require_member
 from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human, requested_wait
 from eviction.decide.refusal import Refusal, RefusalKind
 from eviction.decide.requeue import Requeue
@@ -288,12 +288,12 @@ class EvictionThrottle:
             A `Permit`, or a `Denied` if the key has to wait. If several callers request the same key at once, only
             one of them gets the permit, unless the throttle is turned off.
         """
-        require_key("key", key)
         with self._lock:
             now = self._now()
             if not self._policy.interval:
                 # The throttle is off, so the entry is not stored.
                 return Permit(_Entry(key, "in flight", now, now, 0), self, now)
+            require_key("key", key)
             self._drop_expired(now)
             last = self._entries.get(key)
             # A new key cannot be denied unless the server is overloaded. Skipping `_denied` in that case saves a tenth
@@ -313,9 +313,11 @@ class EvictionThrottle:
 
         This does not reserve the key. Test the result with `is not None`, because a `Denied` is falsy.
         """
+        if not self._policy.interval:
+            return None
         require_key("key", key)
         with self._lock:
-            return self._denied(key, self._entries.get(key), self._now()) if self._policy.interval else None
+            return self._denied(key, self._entries.get(key), self._now())
 
     def release(self, key: Hashable, /, *, min_gap: float = 1.0) -> None:
         """Shorten the key's delay, because the cause of its rejection is gone, for example after a PDB has changed.
@@ -372,6 +374,8 @@ class EvictionThrottle:
             raise TypeError(f"the argument of prune() must be a collection of keys, such as a set, not {live!r}")
         keep = live if isinstance(live, (Set, Mapping)) else set(live)
         with self._lock:
+            if self._entries:
+                require_member("mark", mark, "__float__", "the number that mark() returned")
             now = self._now()
             for entry in list(self._entries.values()):
                 if entry.touched <= mark and not self._in_flight(entry, now) and entry.key not in keep:

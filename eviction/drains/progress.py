@@ -8,6 +8,7 @@ from functools import partial
 
 from attrs import asdict, evolve, field, frozen
 
+from eviction.decide.arguments import require_member
 from eviction.decide.pods import SHOWN_PODS
 from eviction.decide.requeue import Requeue
 from informer.core.errors import InformerError
@@ -179,6 +180,7 @@ class DrainError(InformerError):
     """
 
     def __init__(self, result: DrainResult) -> None:
+        require_member("result", result, "nodes", "a DrainResult")
         lines = [str(node) for node in result.nodes.values() if not node.done]
         head = [f"{len(lines)} of {len(result.nodes)} nodes not drained"] if len(result.nodes) > 1 else []
         super().__init__("\n".join(head + lines))

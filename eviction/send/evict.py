@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import evolve, frozen
 
-from eviction.decide.arguments import require_key, require_method
+from eviction.decide.arguments import require_member, require_pods
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
@@ -150,7 +150,7 @@ async def evict(
 
 
 def _require_grace_period(grace_period: int | None) -> None:
-    require_method("grace_period", grace_period, "__float__", "a number of seconds", optional=True)
+    require_member("grace_period", grace_period, "__float__", "a number of seconds", optional=True)
     if grace_period is not None and grace_period < 0:
         raise ValueError(f"grace_period must be 0 or more seconds, not {grace_period!r}")
 
@@ -196,13 +196,10 @@ async def evict_node(
     """
     from eviction.send import request  # noqa: PLC0415 - keeps `import eviction` cheap
 
-    require_key("node", node)
-    require_method("pods", pods, "__iter__", "a list of pods")
-    require_method("throttle", throttle, "acquire", "an EvictionThrottle")
-    require_method("deadline", deadline, "clamp", "a Deadline", optional=True)
-    require_method("budgets", budgets, "forget", "a BudgetIndex", optional=True)
-    require_method("metrics", metrics, "attempted", "an EvictionMetrics", optional=True)
-    require_method("concurrency", concurrency, "__float__", "a number")
+    require_pods(pods)
+    require_member("throttle", throttle, ("acquire", "forget", "peek"), "an EvictionThrottle")
+    require_member("deadline", deadline, "clamp", "a Deadline", optional=True)
+    require_member("concurrency", concurrency, "__float__", "a number")
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
     _require_grace_period(grace_period)
@@ -211,6 +208,7 @@ async def evict_node(
     refs = sorted({PodRef.of(pod) for pod in pods}, key=lambda pod: (pod.namespace, pod.name, pod.uid))
     if deadline.expired:
         return NodeResult(node, deadline.clamp(Requeue.NOW), (), throttle.peek(node))
+    require_member("budgets", budgets, ("forget", "release_finished"), "a BudgetIndex", optional=True)
     if all(pod.terminating for pod in refs):
         throttle.forget(node)
         if budgets is not None:
@@ -219,6 +217,7 @@ async def evict_node(
         return NodeResult(node, deadline.clamp(Requeue.DONE), done, None)
     if budgets is not None:
         budgets.release_finished(node, refs)
+    require_member("metrics", metrics, ("passed", "throttled"), "an EvictionMetrics", optional=True)
     permit = throttle.acquire(node)
     if not permit:
         if metrics is not None:

@@ -15,11 +15,10 @@ from informer.blocking.lifetime import STOP_SECONDS, Lifetime
 from informer.blocking.shared_informer import SharedInformer
 from informer.checks.field_checks import Check
 from informer.client.shard import Shard
-from informer.core.arguments import require_member
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
-from informer.informers.options import InformerOptions
+from informer.informers.options import InformerOptions, options_or_default
 
 T = TypeVar("T")
 
@@ -48,9 +47,7 @@ class InformerFactory:
     """
 
     def __init__(self, client: Client, /, *, options: InformerOptions | None = None) -> None:
-        if options is not None:
-            require_member("options", options, "registry", "an InformerOptions")
-        options = InformerOptions() if options is None else options
+        options = options_or_default(options)
         if options.on_unhealthy is not None:
             on_unhealthy = for_thread(options.on_unhealthy, "on_unhealthy")
             options = evolve(options, on_unhealthy=lambda health: asyncio.to_thread(on_unhealthy, health))

@@ -37,6 +37,7 @@ from informer.cache.reflector_state import (
 from informer.cache.slow_calls import SlowCallWarning
 from informer.cache.streaming_lists import StreamingLists
 from informer.core._aio import TimeSlice
+from informer.core.arguments import require_seconds
 from informer.core.errors import ApiError, InformerError
 from informer.core.timers import EARLY
 from informer.core.versions import is_older
@@ -215,7 +216,10 @@ class Reflector(Generic[T]):
     def reconnect(self, *, silent_for: float) -> None:
         """Reopen the watch at its current version, without a list, if it has been silent for `silent_for` seconds."""
         watch = self._open_watch
-        if watch is not None and asyncio.get_running_loop().time() - watch.last_heard >= silent_for:
+        if watch is None:
+            return
+        require_seconds("silent_for", silent_for)
+        if asyncio.get_running_loop().time() - watch.last_heard >= silent_for:
             watch.interrupt()
 
     def retry_now(self) -> None:

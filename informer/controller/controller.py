@@ -22,7 +22,7 @@ from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
 from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller.writes.send.writer import Writer
-from informer.core.arguments import describe_argument, require_string
+from informer.core.arguments import describe_argument, require_member
 from informer.core.changes import Removed
 from informer.core.errors import (
     InformerError,
@@ -194,7 +194,7 @@ class Controller(Runner, Generic[M]):
                 controller already has a finalizer.
             TypeError: `formerly` is a single string, or contains something other than strings.
         """
-        require_string("name", name)
+        require_member("name", name, "__contains__", "a string")
         if "/" not in name:
             raise ValueError(
                 f"the finalizer name {name!r} must have a domain prefix, such as example.test/{name},"

@@ -38,7 +38,7 @@ from attrs import field, frozen
 from eviction import Requeue
 from informer.controller.failures import retry_delay
 from informer.core._aio import TimeSlice
-from informer.core.arguments import describe_argument, require_hashable, require_number, require_seconds
+from informer.core.arguments import describe_argument, require_hashable, require_member, require_number, require_seconds
 
 K = TypeVar("K", bound=Hashable)
 
@@ -80,6 +80,7 @@ class Backoff:
 
     def delay(self, failures: int) -> float:
         """Return the number of seconds to wait after the given number of consecutive failures."""
+        require_number("failures", failures)
         delay = self.initial * 2.0 ** min(failures - 1, 1023)  # a larger exponent raises OverflowError
         return min(self.maximum, delay * (1 + self.jitter * self.rng()))
 
@@ -284,6 +285,7 @@ class WorkQueue(Generic[K]):
         return entry.retry_at
 
     def _held(self, item: WorkItem[K]) -> _Entry[K]:
+        require_member("item", item, "key", "the WorkItem that get() returned")
         entry = self._entries.get(item.key)
         if entry is None or entry.item is not item:
             raise ValueError(

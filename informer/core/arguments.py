@@ -27,6 +27,15 @@ def wrong_type(name: str, value: object, expected: str) -> TypeError:
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
 
 
+def note_wrong_type(error: Exception, name: str, value: object, expected: str) -> None:
+    """Name the argument in a note, and leave the error's message as it is.
+
+    This is for functions that a model or a `decode` function calls with the cluster's data. Their messages become the
+    reason of a quarantine, which programs and alerts search for.
+    """
+    error.add_note(str(wrong_type(name, value, expected)))
+
+
 def require_member(name: str, value: object, member: str, expected: str) -> None:
     """Raise `TypeError` unless the argument has a member that the expected type has."""
     if not hasattr(type(value), member) and not hasattr(value, member):  # asking the class first runs no property

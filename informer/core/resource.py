@@ -171,6 +171,8 @@ class Resource:
             ValueError: The namespace or name is invalid, or a namespace is given for a cluster-scoped resource.
             TypeError: The namespace is not a string.
         """
+        if name is not None:
+            require_string("name", name)
         require_namespace(namespace)
         # URL normalization removes "." and "..", so each of these names would address a collection and not an object. A
         # DELETE would then delete every object in it.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from attrs import field, fields_dict, frozen
 
 from informer.cache.backoff import MAX_BACKOFF_SECONDS
-from informer.core.arguments import require_hashable, require_number, require_seconds
+from informer.core.arguments import require_hashable, require_number, require_seconds, wrong_type
 from informer.core.functions import require_takes
 from informer.health.status import Health
 from informer.listerwatcher import timeouts
@@ -113,3 +113,12 @@ class InformerOptions:
                 return option.default
             inherited = getattr(super(), "__getattr__", None)  # A subclass may have a mixin with this method.
             return object.__getattribute__(self, name) if inherited is None else inherited(name)
+
+
+def options_or_default(options: InformerOptions | None) -> InformerOptions:
+    """Return the argument `options`, or the defaults for None. A test double needs only some of the fields."""
+    if options is None:
+        return InformerOptions()
+    if not any(hasattr(options, name) for name in fields_dict(InformerOptions)):
+        raise wrong_type("options", options, "an InformerOptions")
+    return options

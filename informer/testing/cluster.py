@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
-from informer.core.arguments import require_iterable, require_member
+from informer.core.arguments import require_hashable, require_iterable, require_member, require_string
 from informer.core.loop_thread import LoopThread
 from informer.core.resource import Resource, built_in_kind, singular
 from informer.core.selectors import compile_label_selector
@@ -116,6 +116,7 @@ class FakeCluster:
         Raises:
             StatusError: The object already exists (409) or is invalid (422).
         """
+        require_member("obj", obj, "get", "a dict")
         served = self._find(resource)
         namespace = (obj.get("metadata") or {}).get("namespace")
         return self._objects.create(served, self._key(served, "", namespace)[0], obj, _AS_GIVEN).copy()
@@ -135,6 +136,7 @@ class FakeCluster:
             StatusError: The object does not exist (404), has another resource version or UID (409), or is invalid
                 (422).
         """
+        require_member("obj", obj, "get", "a dict")
         served, meta = self._find(resource), obj.get("metadata") or {}
         key = self._key(served, meta.get("name", ""), meta.get("namespace"))
         return self._objects.update(served, key, obj, _AS_GIVEN).copy()
@@ -163,6 +165,8 @@ class FakeCluster:
             StatusError: The object does not exist (404), the patch names an outdated resource version (409), or the
                 patch or its result is invalid (422).
         """
+        if not isinstance(patch, list):
+            require_member("patch", patch, "get", "a dict, or a JSON Patch as a list")
         served = self._find(resource)
         return self._objects.patch(served, self._key(served, name, namespace), patch, _AS_GIVEN).copy()
 
@@ -230,6 +234,7 @@ class FakeCluster:
         Raises:
             ValueError: The selector is malformed, or `put_raw` stored bytes that are not valid JSON.
         """
+        require_string("label_selector", label_selector)
         matches = compile_label_selector(label_selector)
         stored = sorted(self._find(resource).table.objects.items())
         return [one.copy() for key, one in stored if namespace in (None, key[0]) and matches(one.labels)]
@@ -289,7 +294,7 @@ class FakeCluster:
         Raises:
             ValueError: The version is newer than the current version.
         """
-        self._history.compact(self._history.version if version is None else int(version))
+        self._history.compact(self._history.version if version is None else _version(version))
 
     @in_serving_thread
     def restore(self, version: str) -> None:
@@ -304,7 +309,7 @@ class FakeCluster:
         Raises:
             ValueError: The version has been compacted, or is newer than the current version.
         """
-        self._history.restore(int(version))
+        self._history.restore(_version(version))
 
     @contextmanager
     def drop_events(self) -> Iterator[None]:
@@ -336,12 +341,23 @@ class FakeCluster:
 
     @staticmethod
     def _key(served: Served, name: str, namespace: str | None) -> Key:
+        require_hashable("name", name)
         if served.resource.namespaced:
+            require_hashable("namespace", namespace or None)
             return (namespace or "default", name)
         if namespace:
             raise ValueError(f"{served.resource} is cluster-scoped, so it takes no namespace; omit {namespace!r}")
         return ("", name)
 
 
+def _version(version: str) -> int:
+    try:
+        return int(version)
+    except (TypeError, ValueError) as error:
+        error.add_note("version must be a resource version, such as '12'")
+        raise
+
+
 def _path(resource: Resource) -> PathParts:
+    require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
     return (resource.group, resource.version, resource.plural)

@@ -219,6 +219,7 @@ class FakeListerWatcher:
         await asyncio.sleep(0)  # a real request always yields to other tasks
         if self._list_errors and (error := self._list_errors.popleft()):
             raise error
+        require_member("options", options, "continue_token", "a ListOptions")
         served, history = self.cluster.table(self._resource)
         query = {"resourceVersion": options.resource_version or "", "continue": options.continue_token}
         try:
@@ -249,6 +250,7 @@ class FakeListerWatcher:
             raise error
         served, history = self.cluster.table(self._resource)
         try:
+            require_member("options", options, "resource_version", "a WatchOptions")
             version = read_version(options.resource_version)
             if options.send_initial_events and not self.streaming_lists:
                 fault = ("sendInitialEvents", "Forbidden", "sendInitialEvents is forbidden for watch")
