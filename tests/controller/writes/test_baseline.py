@@ -159,7 +159,9 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
 
 
 async def test_status_instance_needs_no_permission_to_list(server):
-    """When Deployments may be listed only in another namespace, it should still write the status of one from `get`."""
+    """When RBAC forbids listing Deployments in a namespace, a reconcile should still be able to read one there with
+    `Context.get(model=...)` and write back its edited status.
+    """
     create_deployment(server)
     edit(server, "d", DEPLOYMENTS, status=INITIAL)
     server.forbid(DEPLOYMENTS, "list", namespace="shop")
@@ -186,7 +188,9 @@ async def test_status_write_in_flight_can_be_set_back(server):
 
 
 async def test_scale_can_be_set_back(server):
-    """When a reconcile scales to zero and then patches the spec that it read, it should restore the replicas."""
+    """When a reconcile reads a typed Deployment with three replicas, scales it to zero through /scale, and then patches
+    it with the spec that it read, the Deployment should have three replicas again.
+    """
     create_deployment(server, replicas=3)
     model = make("attrs", spec=(make("attrs", replicas=(int, REQUIRED)), REQUIRED))
 
@@ -319,8 +323,8 @@ async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
 
 
 async def test_instance_is_compared_through_its_own_model(server):
-    """When `Context.get` reads a Deployment with a larger model than its informer's, and both models use `Metadata`,
-    patching with that instance should keep the container fields that neither model declares.
+    """When the informer's model class has only metadata and `Context.get` reads a Deployment with a class that also has
+    containers, patching a container's image should keep the container fields that neither class declares.
     """
     create_deployment(server, containers=[WEB])
     spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))

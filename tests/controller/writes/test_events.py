@@ -54,7 +54,9 @@ async def test_expired_event_is_recreated_with_a_count_of_one(server):
 
 
 async def test_event_that_expires_after_already_exists_is_still_written(server):
-    """When an Event seems to exist and is gone a moment later, it should still be written."""
+    """When creating an Event gets AlreadyExists but that Event has expired before its count can be incremented,
+    `Context.event` should create it again.
+    """
     server.faults.add(match("create", EVENTS), faults.status_answer(409, "AlreadyExists", "exists"))
     async with stepping(server) as step:
         await step(saying("hello"))
@@ -115,7 +117,9 @@ async def quarantined(server, setup=lambda *_: None, **options):
 
 
 async def test_quarantine_event_is_renewed_every_half_hour(server):
-    """When an object stays quarantined, its Event should be renewed once in half an hour, so that it never expires."""
+    """When an object stays quarantined as invalid, the Event that reports this should be recorded again every 30
+    minutes, so that it never expires.
+    """
     entry = await quarantined(server, checks=[checks.duration("spec.domain")])
     events = Mock(EventRecorder)
     reporting = asyncio.create_task(report_unreadable(events, lambda: [entry]))
@@ -139,7 +143,9 @@ async def test_quarantine_event_without_a_fix_states_only_the_problem(server):
 
 
 async def test_quarantine_event_omits_an_overlong_fix_command(server):
-    """When the fix command would be truncated, the Event should leave it out, since half a command must not be run."""
+    """When the kubectl command that would fix an invalid object is too long for the Event's message, the Event should
+    omit it, because a truncated command is unsafe to run.
+    """
     spec = {f"wait{n}": "x" for n in range(7)}
     server.create(WEBSITES, website("b" * 250, **spec))
     entry = await quarantined(server, checks=[checks.duration(f"spec.{field}") for field in spec])

@@ -56,8 +56,8 @@ async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup
 @every_cache
 @pytest.mark.parametrize("owned", [True, False])
 async def test_adopt_false_accepts_an_own_object_after_a_restart(server, setup, owned):
-    """When adopt=False is set, it should create an object in one request and update it after a restart in at most
-    three.
+    """When `apply(adopt=False)`, which rejects other clients' objects, has created a ConfigMap in one request, a
+    restarted operator should recognize it as its own and update it in at most three requests.
     """
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=False, owned=owned), setup)
     assert len(writes(server)) == 1
@@ -69,7 +69,9 @@ async def test_adopt_false_accepts_an_own_object_after_a_restart(server, setup, 
 
 
 async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
-    """When no informer watches an object, it should send one request per reconcile and report no fight."""
+    """When a periodic reconcile applies a ConfigMap that no informer caches, it should send one request each time, and
+    not warn that the write keeps being repeated.
+    """
 
     async def reconcile(_, context):
         await context.apply(CONFIG_MAPS, config_map(), adopt=False)
@@ -83,7 +85,9 @@ async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
 
 @pytest.mark.parametrize("adopt", [None, True])
 async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt):
-    """When an object is adopted, it should emit one log line and one Event, unless the caller passed adopt=True."""
+    """When `Context.apply` adopts another client's ConfigMap by adding an owner reference, it should report that in one
+    log line and one Event, unless the caller passed `adopt=True`.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     for _ in range(2):
         found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt))
@@ -95,7 +99,9 @@ async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt)
 
 @every_cache
 async def test_object_of_another_controller_is_never_adopted(server, site, setup):
-    """When an object's controller has the same kind and name in another API group, it should reject even adopt=True."""
+    """When a ConfigMap's controller has the same kind and name as the reconciled Website but is in another API group,
+    even `apply(adopt=True)` should raise ValueError and leave the ConfigMap unchanged.
+    """
     other = reference(site, apiVersion="other.test/v1", uid="other", controller=True)
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[other]))
     with pytest.raises(ValueError, match="belongs to another controller"):
@@ -106,8 +112,8 @@ async def test_object_of_another_controller_is_never_adopted(server, site, setup
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 @pytest.mark.parametrize("replaced", [True, False])
 async def test_deleted_object_is_recreated_but_a_replacement_conflicts(server, options, replaced):
-    """When an applied object is deleted unnoticed, it should be recreated, or raise 409 if another object has taken its
-    name.
+    """When an uncached ConfigMap is deleted between two applies of one reconcile, the second apply should recreate it.
+    If another client has already recreated it, the apply should raise 409.
     """
 
     async def act(_, context):
@@ -164,8 +170,8 @@ async def test_apply_keeps_the_fields_of_get_or_create(server):
 
 
 async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server, site):
-    """When the object belongs to a deleted owner of the same name, it should raise RetryError instead of returning the
-    object.
+    """When a Website was recreated and the old Website's ConfigMap has not been garbage collected yet, `get_or_create`
+    should raise RetryError instead of returning that ConfigMap.
     """
     server.create(
         CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
@@ -208,8 +214,9 @@ async def test_shared_fields_stay_until_their_contributor_releases_them(server):
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
 async def test_generated_role_grants_delete_only_if_adoption_is_possible(server, adopt, exists):
-    """When a Role is generated for an apply, it should allow updating the owner's finalizers, and `delete` unless
-    adopt=False.
+    """When the fake server generates an RBAC Role for an operator that applies owned ConfigMaps, the Role should allow
+    updating `websites/finalizers`. It should also allow deleting ConfigMaps, which adoption requires, unless the apply
+    has `adopt=False`.
     """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
@@ -243,7 +250,9 @@ def applying(body=None, **options):
 
 
 async def test_only_adopt_false_rejects_adding_a_non_controller_owner(server, site):
-    """When an apply only adds a non-controlling owner to another controller's object, only adopt=False should reject it."""
+    """When a ConfigMap has another controller and an apply adds a non-controller owner reference, the apply should
+    succeed by default, and raise ValueError with `adopt=False`.
+    """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
     body = config_map(ownerReferences=[reference(site)])
@@ -268,7 +277,9 @@ async def test_shared_fields_do_not_make_a_foreign_object_ours(server):
 
 @pytest.mark.parametrize("verb", ["get_or_create", "patch_object"])
 async def test_a_skipped_write_returns_the_kind(server, verb):
-    """When a write to a listed object of a built-in kind is skipped, it should return `kind` and `apiVersion`."""
+    """When `get_or_create` or `patch_object` has nothing to write and returns a cached ConfigMap, the result should
+    have `kind` and `apiVersion`, although the items of a LIST response lack them.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     arguments = [THEIRS] if verb == "get_or_create" else ["c", {"data": THEIRS["data"]}]
     found = await once(server, lambda _, context: getattr(context, verb)(CONFIG_MAPS, *arguments), owning())
@@ -276,7 +287,9 @@ async def test_a_skipped_write_returns_the_kind(server, verb):
 
 
 async def test_a_skipped_patch_needs_no_discovery(server):
-    """When a built-in `Resource` has no kind and discovery fails, a skipped patch should still return the kind."""
+    """When `patch_object` skips a no-op patch of a ConfigMap, its result should have `kind: ConfigMap`, even if the
+    `Resource` was declared without a kind and discovery is down.
+    """
     server.create(CONFIG_MAPS, THEIRS)
     resource = Resource("", "v1", "configmaps")
     async with stepping(server, owning(resource)) as step:
@@ -360,7 +373,9 @@ async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup
 @pytest.mark.parametrize("verb", ["get_or_create", "create"])
 @pytest.mark.parametrize("body", [LABELLED, NAME_ONLY], ids=["sent", "skipped"])
 async def test_owned_false_warns_of_a_remaining_owner(server, caplog, verb, body):
-    """When owned=False cannot remove the owner that was set at creation, it should warn once with a fix that works."""
+    """When `create` or `get_or_create` has set an owner reference, a later `apply(owned=False)` cannot remove it. The
+    apply should warn once, and show a patch that does remove the reference.
+    """
     async with stepping(server, owning()) as step:
         await step(lambda context: getattr(context, verb)(CONFIG_MAPS, config_map()))
         await step(applying(LABELLED, shared=True))
