@@ -26,8 +26,6 @@ FieldPath: TypeAlias = tuple[str, ...]
 Entry: TypeAlias = dict[str, Any]
 """One item of `metadata.managedFields`."""
 
-BEFORE_FIRST_APPLY = "before-first-apply"
-"""The manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _MAX_NAME_BYTES = 128
 
 

@@ -395,26 +395,6 @@ unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shar
 
 @every_cache
 @unowned_or_shared
-async def test_applying_only_a_name_does_not_allow_overwriting(server, site, setup, options):
-    """When this process has applied only a name to another client's object, `apply(adopt=False)` should neither
-    overwrite its fields nor give it an owner, and should succeed once that object is deleted.
-    """
-    entry = {"manager": "helm", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1"}
-    entry["fieldsV1"] = {"f:data": {"f:a": {}}}
-    theirs = server.create(CONFIG_MAPS, THEIRS | {"metadata": THEIRS["metadata"] | {"managedFields": [entry]}})
-    with_owner = {"metadata": {"name": "c", "ownerReferences": [reference(site)]}}
-    async with stepping(server, setup) as step:
-        for body in (config_map(), with_owner):
-            await step(applying(NAME_ONLY, adopt=False, **options))
-            with pytest.raises(ValueError, match="has not made it"):
-                await step(applying(body, adopt=False, **options))
-        assert server.objects(CONFIG_MAPS) == [theirs]
-        server.delete(CONFIG_MAPS, "c", namespace="shop")
-        assert (await step(applying(adopt=False, **options)))["data"] == {"a": "b"}
-
-
-@every_cache
-@unowned_or_shared
 async def test_an_unmarked_own_object_accepts_new_fields(server, setup, options):
     """When an own object has no marker and only another client's label, `apply(adopt=False)` should add fields after a
     name-only apply, and from then on restore them even after giving them up.
@@ -426,20 +406,6 @@ async def test_an_unmarked_own_object_accepts_new_fields(server, setup, options)
             await step(applying(NAME_ONLY, adopt=False, **options))
             assert (await step(applying(adopt=False, **options)))["data"] == {"a": "b"}
             server.patch(CONFIG_MAPS, "c", THEIRS, namespace="shop")
-
-
-@every_cache
-@unowned_or_shared
-async def test_values_without_managed_fields_can_be_repeated_but_not_changed(server, setup, options):
-    """When an object had no `managedFields` before a name-only apply, `apply(adopt=False)` should refuse to change its
-    values, but should accept the same values, which may be the server's defaults.
-    """
-    server.create(CONFIG_MAPS, THEIRS)
-    async with stepping(server, setup) as step:
-        await step(applying(NAME_ONLY, adopt=False, **options))
-        with pytest.raises(ValueError, match="has not made it"):
-            await step(applying(adopt=False, **options))
-        assert (await step(applying(THEIRS | LABELLED, adopt=False, **options))).metadata.labels == {"a": "b"}
 
 
 async def test_a_former_controller_does_not_block_an_unowned_apply(server):

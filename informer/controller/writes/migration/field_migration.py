@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from attrs import Factory, define, evolve
 
-from informer.controller.writes.managed_fields import BEFORE_FIRST_APPLY, Entry, FieldPath, Path, entries, manager_name
+from informer.controller.writes.managed_fields import Entry, FieldPath, Path, entries, manager_name
 from informer.controller.writes.migration import transfers
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.request import Request
@@ -33,6 +33,8 @@ from informer.listerwatcher import timeouts
 
 _log = logging.getLogger("informer.controller")
 
+BEFORE_FIRST_APPLY = "before-first-apply"
+"""The manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _PAUSE_SECONDS = 0.05
 """The pause after a conflict while fields are given back."""
 

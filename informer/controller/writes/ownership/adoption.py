@@ -10,20 +10,10 @@ from __future__ import annotations
 import json
 import logging
 import shlex
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
-from informer.codec.json_equality import same_json
 from informer.controller.failures import RetryError
-from informer.controller.writes.managed_fields import (
-    BEFORE_FIRST_APPLY,
-    applied_fields,
-    entries,
-    manager_name,
-    managers_of,
-    owner_uids,
-)
-from informer.controller.writes.noop.merge_patch import leaves, value_at
+from informer.controller.writes.managed_fields import applied_fields, entries, manager_name, owner_uids
 from informer.controller.writes.ownership.owner_references import (
     Reference,
     controller_of,
@@ -105,7 +95,7 @@ async def needs_adoption(
         adopt: The `adopt` argument of `Context.apply`.
         shared: The apply uses a field manager per reconciled object.
         takes_fields: The apply would take fields from other field managers.
-        written_before: The object counts as the operator's own because of an earlier apply by this process,
+        written_before: This process has applied to the object before. The object then counts as the operator's own,
             even if other field managers have since taken all of its fields.
 
     Raises:
@@ -141,17 +131,6 @@ async def needs_adoption(
             f" To make it the operator's own, as after a restore, run: {command}"
         )
     return True
-
-
-def endangers_fields(obj: KubeObject, body: Mapping[str, Any], wanted: Sequence[Reference]) -> bool:
-    """Return whether an apply changes a field that has a manager, or adds an owner with which it would be deleted."""
-    managers = {entry.get("manager") for entry in entries(obj) if not entry.get("subresource")}
-    managers.discard(BEFORE_FIRST_APPLY)  # it owns the defaults of an object that we created from only a name
-    if wanted and managers:
-        return True
-    stored = obj.to_dict()
-    changed = (path for path, value in leaves(body) if value != {} and not same_json(value, value_at(stored, path)))
-    return any(managers_of(obj, path) for path in changed)
 
 
 def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool) -> bool:
