@@ -147,7 +147,7 @@ class FakeEvictions:
             raise StatusError(400, "BadRequest", "the body is not an Eviction")
         version = f"policy/{self.budgets.version}"
         understood = {version, "policy/v1beta1"}  # newer servers still accept v1beta1
-        if body.get("apiVersion") not in understood:
+        if (body.get("apiVersion") or version) not in understood:
             said = body.get("apiVersion")
             text = f"the API version in the data ({said}) does not match the expected API version ({version})"
             raise StatusError(400, "BadRequest", text)

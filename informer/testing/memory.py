@@ -59,7 +59,8 @@ class FakeListerWatcher:
         resource: The resource to serve.
         namespace: The namespace to list and watch, or None for all namespaces.
         label_selector: If given, only objects that match this label selector are served.
-        field_selector: If given, only objects that match this field selector are served.
+        field_selector: If given, only objects that match this field selector are served. Each field is read as a
+            path in the object, so an alias such as a Job's `status.successful` is not resolved.
         bookmark_period: Seconds between the bookmarks of a watch, or None to send no periodic bookmarks.
         cluster: The object store, to share it with other sources or a `FakeApiServer`. It must already serve the
             resource. By default, the source has a store of its own.
@@ -89,7 +90,7 @@ class FakeListerWatcher:
         require_string("field_selector", field_selector or "")
         require_namespace(namespace)
         self._resource = resource
-        self._namespace = namespace
+        self._namespace = namespace or None
         self._labels = compile_label_selector(label_selector or "")
         self._fields = compile_field_selector(field_selector or "")
         self._bookmark_period = bookmark_period
@@ -171,7 +172,7 @@ class FakeListerWatcher:
         self._watch_errors.extend(errors)
 
     def drop_watches(self, signal: Signal = None) -> None:
-        """End every open watch.
+        """End every open watch. Changes made before the test's next `await` are still delivered first.
 
         Args:
             signal: None ends each watch cleanly, and an exception is raised inside each watch. A `Bookmark` or a

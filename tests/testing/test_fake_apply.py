@@ -204,3 +204,10 @@ async def test_status_in_an_apply_of_the_main_resource_is_ignored(http: Http, fo
     await apply(http, widget("a", size=1))
     _, ready = await apply(http, widget("a") | {"status": {"ready": True}}, manager="other", path=f"{PATH}/a/status")
     assert await apply(http, widget("a", size=1) | {"status": {"ready": False}}, force=force) == (200, ready)
+
+
+async def test_list_in_nested_metadata_is_replaced(http: Http):
+    """When an apply shortens a list in the metadata of a custom resource's template, it should store the new list."""
+    for finalizers in (["a", "b"], ["a"]):
+        template = {"metadata": {"finalizers": finalizers}}
+        assert (await apply(http, widget("a", template=template)))[1]["spec"] == {"template": template}

@@ -157,3 +157,10 @@ def test_eviction_api_follows_the_pdb_api_version(resource: Any, version: str, r
             assert "still being processed" in body["details"]["causes"][0]["message"]
 
     run(main())
+
+
+async def test_eviction_needs_no_api_version(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
+    """When the body has only metadata, as `V1Eviction(metadata=...)` sends it, it should evict the pod."""
+    add_pod(server)
+    assert (await http("POST", PATH, {"metadata": {"name": "web-0"}}))[0] == 201
+    assert evictions.evicted == ["default/web-0"]

@@ -595,10 +595,12 @@ def test_timestamps_are_in_utc(time: str):
 
 
 async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServer):
-    """When a write adds an empty map to an immutable ConfigMap, it should be a no-op."""
+    """When a write adds an empty `data` to an immutable ConfigMap, it should be a no-op, unlike for `binaryData`."""
     server.add_resource(CONFIG_MAPS)
     made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True, "binaryData": {}})
-    assert server.patch(CONFIG_MAPS, "a", {"binaryData": {}}) == made
+    assert server.patch(CONFIG_MAPS, "a", {"data": {}}) == made
+    with pytest.raises(StatusError, match="field is immutable"):
+        server.patch(CONFIG_MAPS, "a", {"binaryData": {}})
 
 
 async def test_merge_patch_may_be_any_mapping(server: FakeApiServer):

@@ -332,3 +332,11 @@ async def test_periodic_bookmark_skips_no_change():
         await asyncio.sleep(6)
         source.create("b")
         assert await read(events) == [("bookmark", "2", "False"), ("item", "default/b", "{}")]
+
+
+async def test_empty_namespace_means_all_namespaces():
+    """When the namespace is an empty string, it should serve the objects of every namespace."""
+    source = FakeListerWatcher(WIDGETS, namespace="")
+    source.create("a")
+    source.create("b", namespace="shop")
+    assert [item.key for item in (await source.list(ListOptions())).items] == ["default/a", "shop/b"]

@@ -506,7 +506,8 @@ class Objects:
         if served.built_in is None or not before.get("immutable"):
             return
         text = "field is immutable when `immutable` is set"
-        new = encoding.without_empty_maps(new)
+        # The real server defaults a ConfigMap's `data` to an empty map, but not its `binaryData`.
+        new = new | {"data": new.get("data") or None}
         changed = [part for part in ("immutable", "data", "binaryData") if new.get(part) != before.get(part)]
         if changed:
             faults = [(part, "Forbidden", text) for part in changed]
