@@ -90,7 +90,9 @@ async def test_unknown_context_lists_the_available_ones(cli: Cli, tmp_path: Path
 
 
 async def test_unreachable_server_is_named_without_its_password(cli: Cli, tmp_path: Path) -> None:
-    """When nothing listens at the server's address, it should name it and the context, but no password in the address."""
+    """When the API server's URL contains a password and the connection is refused, `scan` should print the URL and the
+    kubeconfig context, but not the password.
+    """
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -102,7 +104,9 @@ async def test_unreachable_server_is_named_without_its_password(cli: Cli, tmp_pa
 
 @pytest.mark.real_time
 async def test_token_of_an_exec_plugin_is_used(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When the user is an exec plugin, its token should be used."""
+    """When the kubeconfig's user has an exec plugin, `scan` should authenticate with the plugin's token, and advise
+    logging in again if the server rejects it.
+    """
     server.tokens = {"t1"}
     path = write(tmp_path / "k", server.url, me=Plugin(tmp_path / "plugin", token="t1").user)
     assert (await cli("scan", "nodepools", "--kubeconfig", str(path))).code == 0

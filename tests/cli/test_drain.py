@@ -36,7 +36,9 @@ async def server() -> AsyncIterator[Simulation]:
 
 
 async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
-    """When it is given the flags of `kubectl drain`, it should drain with those options and print plain lines."""
+    """When `drain` gets flags of `kubectl drain`, such as `--force`, `--grace-period` and `--pod-selector`, it should
+    honour them and print its progress as plain lines.
+    """
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     stay = [server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1", "db")]
     flags = "--force node/n1 --delete-emptydir-data=true --ignore-daemonsets --grace-period 7 --pod-selector=app!=db"
@@ -123,7 +125,9 @@ async def test_disable_eviction_bypasses_pdbs_with_a_warning(server: Simulation,
 
 
 async def test_strict_fails_on_attached_volumes_and_recreated_pods(server: Simulation, cli: Cli) -> None:
-    """When a volume stays attached or a pod is recreated on the node, it should fail with `--strict` and name them."""
+    """When a volume stays attached to a node or an evicted pod is recreated on it, `drain --strict` should exit with 1
+    and name that volume or pod.
+    """
     server.pod("n0", "db", detaches_after=900)
     server.pod("n1", comes_back=True, tolerations=TOLERATES)
     outcome = await cli("drain", "n0", "n1", "n2", "--strict", "-o", "json")
@@ -164,7 +168,9 @@ async def test_hung_request_is_retried_after_the_request_timeout(server: Simulat
 async def test_parallel_and_critical_last_control_the_eviction_order(
     server: Simulation, cli: Cli, flags: list[str], rounds: list[int]
 ) -> None:
-    """When `--parallel=1` or `--critical-last=false` is given, it should drain nodes in turn or evict all pods at once."""
+    """When `drain` gets `--parallel=1`, it should drain one node at a time. With `--critical-last=false`, it should
+    evict system-critical pods together with the other pods instead of after them.
+    """
     server.pod("n0", "web", stops_after=10)
     server.pod("n0", "dns", stops_after=10, priorityClassName="system-cluster-critical")
     server.pod("n1", "db", stops_after=10)
@@ -189,7 +195,9 @@ async def test_replicas_are_evicted_together_only_without_keep_one_ready(
     [("--dry-run=server", 1), ("--dry-run=server --timeout=1m", 1), ("--dry-run=client", 0), ("--dry-run", 0)],
 )
 async def test_blocking_pdb_fails_only_a_server_dry_run(server: Simulation, cli: Cli, flags: str, code: int) -> None:
-    """When a PDB can never allow a disruption, it should name the PDB and, like kubectl, fail only a server dry run."""
+    """When a PDB can never allow a disruption, `drain --dry-run=server` should exit with 1 and `--dry-run=client` with
+    0, as in kubectl. Both should name the PDB.
+    """
     server.budget("web", 0)
     server.pod("n0")
     outcome = await cli("drain", "n0", *flags.split(), "-o", "json")
@@ -200,7 +208,9 @@ async def test_blocking_pdb_fails_only_a_server_dry_run(server: Simulation, cli:
 async def test_early_interrupt_reports_evictions_in_progress(
     server: Simulation, cli: Cli, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When it is interrupted while the first evictions are under way, it should not say that nothing has begun."""
+    """When `drain` is interrupted just after its first eviction, its final report should list the pod as terminating
+    instead of describing the drain as "not begun".
+    """
     server.pod("n0", stops_after=None)
     server.pod("n0", "db")
     server.faults.add(EVICTION, faults.NoAnswer())
@@ -292,7 +302,9 @@ async def test_previously_cordoned_node_gets_no_uncordon_advice(
 async def test_unreadable_node_gets_uncordon_advice_only_after_a_cordon(
     server: Simulation, cli: Cli, verb: str, last: str
 ) -> None:
-    """When the server stops responding, it should suggest `kubectl uncordon` only if it has sent a cordon request."""
+    """When the API server stops responding and `drain` times out, it should suggest `kubectl uncordon` only if it had
+    already sent a cordon request, which may have taken effect.
+    """
     server.faults.add(match(verb, NODES), faults.NoAnswer(), times=None)
     server.later(1, lambda: server.faults.add(match(), faults.NoAnswer(), times=None))
     assert (await cli("drain", "n0", "--timeout=5s")).err.splitlines()[-1] == last
@@ -324,7 +336,9 @@ async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> N
 
 
 async def test_last_and_volume_flags_are_honoured(server: Simulation, cli: Cli) -> None:
-    """When `--last` and `--volume-timeout` are given, it should evict matching pods last and warn of attached volumes."""
+    """When `drain` gets `--last app=storage`, it should evict the pods with that label after all others. With
+    `--volume-timeout=9s`, it should stop waiting for volumes to detach after 9 s and print a warning.
+    """
     storage, web = server.pod("n0", "storage", detaches_after=900), server.pod("n0")
     outcome = await cli("drain", "n0", "--last", "app=storage", "--volume-timeout=9s")
     assert (outcome.code, server.asked, server.elapsed) == (0, [(0, web), (0.5, storage)], 10)
@@ -344,7 +358,9 @@ async def test_dry_run_changes_nothing(server: Simulation, cli: Cli, flag: str) 
 
 
 async def test_json_output_covers_the_selected_nodes(server: Simulation, cli: Cli) -> None:
-    """When nodes are selected by label and one times out, it should print one JSON document about those nodes."""
+    """When `drain -l SELECTOR -o json` drains one matching node and times out on another, it should print one JSON
+    document with the result for each of those two nodes, and exit with 1.
+    """
     for node in ("n0", "n2"):
         server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}})
     server.pod("n2", stops_after=None)
@@ -358,7 +374,9 @@ async def test_json_output_covers_the_selected_nodes(server: Simulation, cli: Cl
 
 
 async def test_selector_that_matches_no_node_exits_with_0(server: Simulation, cli: Cli) -> None:
-    """When no node has the labels, it should say so and change nothing, with the exit code of kubectl."""
+    """When the label selector of `drain -l` matches no node, the command should say so, change nothing and exit with 0,
+    like kubectl.
+    """
     version = server.resource_version
     outcome = await cli("drain", "-l", "pool=none")
     assert (outcome.code, outcome.out, server.resource_version) == (0, "", version)
@@ -400,8 +418,8 @@ async def test_invalid_arguments_are_rejected_before_any_request(
 
 
 async def test_webhook_text_is_escaped_and_missing_permission_is_named(server: Simulation, cli: Cli) -> None:
-    """When a webhook's message has control characters and PDBs are forbidden, it should print no control character and
-    name the missing RBAC permission.
+    """When an admission webhook denies an eviction with a message that contains terminal escape codes, `drain` should
+    not print those codes raw. If RBAC also forbids listing PDBs, it should name the missing permission.
     """
     server.pod("n0")
     server.evictions.deny("\x1b[2Jwait")
@@ -418,7 +436,9 @@ async def test_webhook_text_is_escaped_and_missing_permission_is_named(server: S
 async def test_help_uses_the_invoked_program_name(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], called: str, name: str, command: list[str]
 ) -> None:
-    """When help is shown, it should use the name by which the program was called, and say which command changes a cluster."""
+    """When the CLI is invoked as `kube-informer` or as `python -m informer`, `--help` should use that same name. It
+    should also say that `drain` changes a cluster.
+    """
     monkeypatch.setattr(sys, "argv", [called, *command, "--help"])
     with pytest.raises(SystemExit):
         parse(None)
@@ -434,7 +454,9 @@ async def test_help_uses_the_invoked_program_name(
 async def test_interrupt_restores_the_terminal_and_lists_cordoned_nodes(
     server: Simulation, number: int, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a drain is interrupted, the terminal should be as before, and it should say what stays cordoned."""
+    """When `drain` receives SIGINT or SIGTERM, it should erase its progress display, turn terminal echo back on, and
+    print the `kubectl uncordon` command for the nodes that stay cordoned.
+    """
     monkeypatch.setenv("TERM", "xterm")
     server.budget("web", 1, replaced_after=None)
     for node in ("n0", "n0", "n1"):
@@ -473,7 +495,9 @@ async def test_dry_run_names_a_missing_node(server: Simulation, cli: Cli) -> Non
 
 @pytest.mark.parametrize(("mode", "code"), [("server", 1), ("client", 0)])
 async def test_failing_evictions_fail_a_server_dry_run(server: Simulation, cli: Cli, mode: str, code: int) -> None:
-    """When evictions keep getting a 500, it should fail only the dry run in which kubectl sends evictions too."""
+    """When every eviction request gets a 500, `drain --dry-run=server` should exit with 1 and `--dry-run=client` with
+    0, as in kubectl. Both should print the server's error.
+    """
     server.pod("n0")
     server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "etcd is away"), times=None)
     outcome = await cli("drain", "n0", f"--dry-run={mode}")

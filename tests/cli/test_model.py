@@ -50,7 +50,9 @@ def _program(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 async def test_scan_reports_objects_that_the_model_rejects(server: FakeApiServer, cli: Cli) -> None:
-    """When a model is given to the command or to `scan()`, it should report what an informer would quarantine."""
+    """When `scan --model my_pools:NodePool` or `scan(model=...)` is given a Python class, it should report the objects
+    that cannot be decoded into that class.
+    """
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:NodePool")
     by_check = await cli("scan", "nodepools", "-A", "--check", "duration:spec.nodeDrainTimeout")
     assert (found.code, found.out, found.err) == (1, by_check.out, by_check.err)
@@ -87,5 +89,7 @@ async def test_misspelled_model_field_gets_a_note(cli: Cli) -> None:
     ],
 )
 async def test_unusable_model_is_a_one_line_error(cli: Cli, text: str, error: str) -> None:
-    """When the model cannot be imported or is not supported, it should print a one-line error with the reason."""
+    """When the class named by `scan --model` cannot be imported or is not supported, the command should print a
+    one-line error with the reason.
+    """
     assert error in (await cli("scan", "nodepools", "-A", "--model", text)).error

@@ -37,7 +37,9 @@ def document(server: FakeApiServer, *resources: dict[str, object]) -> None:
     ],
 )
 async def test_plural_singular_kind_and_qualified_names_resolve(server: FakeApiServer, name: str) -> None:
-    """When a resource is called by any of its names, it should be found, with its kind and scope."""
+    """When `resolve` gets `nodepools`, `nodepool`, `NodePool` or a name qualified with the API group, it should return
+    the same resource, with its kind and whether it is namespaced.
+    """
     async with server.api_client() as api:
         found = await resolve(api, name)
     assert (found, found.kind, found.namespaced) == (NODEPOOLS, "NodePool", True)
@@ -62,7 +64,9 @@ async def test_short_name_resolves_unless_it_is_another_full_name(server: FakeAp
 
 
 async def test_full_name_costs_one_request(server: FakeApiServer) -> None:
-    """When the name includes version and group, it should request only that discovery document."""
+    """When `resolve` gets a fully qualified name (`plural.version.group`), it should send a single discovery request,
+    for that group and version.
+    """
     async with server.api_client() as api:
         await resolve(api, str(NODEPOOLS))
     assert [request.path for request in server.requests] == ["/apis/hypershift.openshift.io/v1beta1"]
@@ -94,7 +98,9 @@ async def test_the_core_group_comes_first(server: FakeApiServer) -> None:
 
 
 async def test_kind_is_found_in_a_non_preferred_version(server: FakeApiServer) -> None:
-    """When only a version that is not preferred has the kind, it should be found there, with and without its group."""
+    """When `cronjobs` is served only in a non-preferred version of the `batch` group, `resolve` should still find it,
+    both as `cronjob` and as `cronjobs.batch`.
+    """
     server.add_resource(OLD)
     server.add_resource(NEW)
     async with server.api_client() as api:

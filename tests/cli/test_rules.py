@@ -87,7 +87,9 @@ def test_cel_rule_is_added_at_the_deepest_schema_node(
 
 
 def test_strings_in_lists_get_a_max_length() -> None:
-    """When a rule applies to strings in a list, it should add `maxLength` to bound the CEL cost, unless one is set."""
+    """When `scan --print-rules` generates a CEL rule for the strings in a list, the CRD patch should also set their
+    `maxLength` to bound the rule's cost, unless the schema already sets it.
+    """
     made = make({"a": {"type": "array", "maxItems": 3, "items": TEXT}}, "duration:spec.a[*]")
     assert {"op": "add", "path": f"{PLACE}/a/items/maxLength", "value": 64} in made.patch
     made = make({"a": {"type": "array", "maxItems": 3, "items": TEXT | {"maxLength": 9}}}, "duration:spec.a[*]")
@@ -95,7 +97,9 @@ def test_strings_in_lists_get_a_max_length() -> None:
 
 
 def test_rule_is_appended_unless_it_is_redundant() -> None:
-    """When a field already has validation rules, it should append the new rule unless that rule is redundant."""
+    """When a CRD field already has `x-kubernetes-validations`, the patch from `scan --print-rules` should append its
+    CEL rule. It should add nothing if the same rule exists or the field's type makes it unnecessary.
+    """
     other = {"rule": "self != ''"}
     made = make({"a": TEXT | {"x-kubernetes-validations": [other]}}, "quantity:spec.a")
     assert made.patch[-1]["path"] == f"{PLACE}/a/x-kubernetes-validations/-"
@@ -107,8 +111,8 @@ def test_rule_is_appended_unless_it_is_redundant() -> None:
 
 
 def test_policy_admits_absent_null_and_unchanged_values() -> None:
-    """When it generates a ValidatingAdmissionPolicy, it should admit absent, null and unchanged values, and cover list
-    items and the status subresource.
+    """When `scan --print-rules` generates a ValidatingAdmissionPolicy, the policy should admit a field that is absent,
+    null or unchanged by an update. It should also cover list items and the status subresource.
     """
     made = make(
         {"a": {"type": "array", "items": {"type": "object", "properties": {"b": TEXT | {"nullable": True}}}}},
@@ -143,8 +147,8 @@ def test_policy_admits_absent_null_and_unchanged_values() -> None:
     ids=["dash", "underscores", "keyword", "map"],
 )
 def test_policy_does_not_escape_field_names(spec: dict[str, Any], check: str, present: str, value: str) -> None:
-    """When a field name needs escaping in a CRD rule, it should stay unescaped in a ValidatingAdmissionPolicy, where
-    the escaped name would never match.
+    """When a checked field has a name like `drain-timeout`, the generated ValidatingAdmissionPolicy should use
+    `spec['drain-timeout']`. The escaped form of CRD rules, `drain__dash__timeout`, would never match there.
     """
     (rule,) = (one["expression"] for one in make(spec, f"quantity:{check}").policy["spec"]["validations"])
     unchanged, _, judged = rule.partition(") || ")
@@ -165,7 +169,9 @@ def test_policy_does_not_escape_field_names(spec: dict[str, Any], check: str, pr
     ],
 )
 def test_check_that_does_not_fit_the_schema_is_rejected(spec: dict[str, Any], check: str, message: str) -> None:
-    """When the schema lacks the checked field or gives it an incompatible type, it should raise with that reason."""
+    """When a CEL rule is requested for `--check duration:spec.a` but the CRD has no such field or declares it an
+    integer, rule generation should raise a CommandError that says so.
+    """
     with pytest.raises(CommandError, match=message):
         make(spec, check)
 
@@ -188,7 +194,9 @@ def test_version_missing_from_the_crd_is_rejected() -> None:
     ],
 )
 def test_field_names_are_escaped_for_cel(name: str, escaped: str) -> None:
-    """When a field's name is no identifier of CEL, it should be escaped as Kubernetes does it."""
+    """When a field name is not a valid CEL identifier, `cel.escape` should escape it as Kubernetes does, for example
+    `a/b` as `a__slash__b`.
+    """
     assert cel.escape(name) == escaped
 
 

@@ -202,7 +202,9 @@ async def test_secret_values_stay_secret(server: FakeApiServer, cli: Cli) -> Non
 
 
 async def test_field_that_no_object_has_gets_a_spelling_note(server: FakeApiServer, cli: Cli) -> None:
-    """When no object has the field of a check, it should print a note that the field may be misspelled."""
+    """When `--check` names a field that no object has, such as the typo `spec.nodeDrainTimout`, `scan` should print a
+    note to check the spelling.
+    """
     server.create(NODEPOOLS, pool("a", "1"))
     found = await cli("scan", "nodepools", "-A", "--check", "duration:spec.nodeDrainTimout", *CHECK)
     assert found.code == 1
@@ -267,7 +269,9 @@ async def test_clean_result_names_the_validators(
     arguments: tuple[str, ...],
     by: str,
 ) -> None:
-    """When all objects are valid, it should name the checks or schema that validated them."""
+    """When `scan` finds no invalid object, its summary should say what was applied, for example "validated with 1 check
+    and the schema of the CRD".
+    """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("a"))
     monkeypatch.chdir(tmp_path)
@@ -388,7 +392,9 @@ async def test_failed_list_is_a_one_line_error(
     ids=str,
 )
 async def test_usage_error_exits_with_2_and_one_line(cli: Cli, arguments: tuple[str, ...], message: str) -> None:
-    """When the arguments are wrong, one line should say what is wrong, and the code should be 2."""
+    """When the command line is invalid, such as `scan` without a resource, the CLI should print a one-line explanation
+    and exit with 2.
+    """
     assert message in (await cli(*arguments)).error
 
 
@@ -418,7 +424,9 @@ async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServe
 
 
 async def test_print_rules_explains_why_no_rule_is_possible(server: FakeApiServer, cli: Cli) -> None:
-    """When no check can be translated to a validation rule, it should print a one-line error with the reason."""
+    """When `scan --print-rules` cannot turn any `--check` into a CEL rule, for example because the CRD lacks the field,
+    it should print a one-line error with the reason.
+    """
     server.create(CRDS, CRD)
     arguments = ("scan", "nodepools", "--print-rules", "--check")
     assert "the schema has no field x: the server drops it" in (await cli(*arguments, "duration:spec.x")).error
@@ -470,7 +478,9 @@ def test_invalid_request_timeout_is_rejected(given: str, capsys: pytest.CaptureF
 
 
 async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, cli: Cli) -> None:
-    """When `--allow` follows a `--check`, it should accept those values for that check only."""
+    """When `scan` gets several `--check` flags and one is followed by `--allow Never`, it should accept the value
+    `Never` for that check only.
+    """
     for name, timeout in {"never": "Never", "comma": "a,b", "bad": "never"}.items():
         server.create(NODEPOOLS, pool(name, timeout))
     words = ["--check", "enum:metadata.name", "--allow", "never,comma", "--allow", "bad", *CHECK]

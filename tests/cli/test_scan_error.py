@@ -185,9 +185,8 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
 
 @pytest.mark.parametrize("name", CASES)
 async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApiServer, cli: Cli, name: str) -> None:
-    """When `scan --error` gets a controller's decode error, it should report the object that caused the error but no
-    similar valid object, and any `--check` that it suggests should find the same object. Once that object is deleted,
-    it should report no invalid object.
+    """When `scan --error` gets a decode error from a controller's log, it should report only the object that caused the
+    error, and nothing once that object is deleted. The `--check` command that it suggests should find the same object.
     """
     line, schema, good, bad, field, check = CASES[name]
     if schema:
@@ -296,8 +295,9 @@ async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServe
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
-    """When a Go error says that a NodePool's `spec.size` must be an integer and two API groups define NodePool, `scan
-    --error` should not report a string as invalid in the group whose CRD declares that field a string.
+    """When two API groups define NodePool and a logged Go error says that `spec.size` must be an integer, `scan
+    --error` should consult the CRDs. A NodePool whose own CRD declares `spec.size` a string should not be reported as
+    invalid.
     """
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
@@ -436,8 +436,9 @@ async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServ
 async def test_match_without_a_kind_is_possible_until_confirmed(
     server: FakeApiServer, cli: Cli, schema: dict[str, str]
 ) -> None:
-    """When a duration error names no kind and its value `1w` is found in a field whose schema allows it, `scan --error`
-    should list the object as a possible cause and print a follow-up command that confirms the match.
+    """When a logged error about the invalid duration `1w` names no Kubernetes kind, `scan --error` should list an
+    object with that value only as a possible cause. It should print a follow-up command that confirms the object as
+    invalid.
     """
     server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
     for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():

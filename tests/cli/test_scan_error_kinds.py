@@ -139,8 +139,8 @@ async def test_a_mention_does_not_overrule_the_resource(cli: Cli) -> None:
 
 
 async def test_a_mention_does_not_weaken_the_kind(server: FakeApiServer, cli: Cli) -> None:
-    """When two API groups define Shop, and a decode error is logged once with the group and once with only `ShopList`,
-    `scan --error` should still report the matching Shop of the named group as invalid.
+    """When a log has the same decode error once for `shop.test/v1, Kind=Shop` and once for `ShopList`, which two API
+    groups define, `scan --error` should trust the precise line and report the Shop in `shop.test` as invalid.
     """
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"

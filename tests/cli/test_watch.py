@@ -78,7 +78,9 @@ async def test_each_change_is_printed(server: FakeApiServer, capsys: pytest.Capt
 async def test_deletion_of_a_quarantined_object_is_printed_once(
     server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool
 ) -> None:
-    """When a quarantined object is deleted, it should print that once, whether or not the object was ever valid."""
+    """When a quarantined (invalid) object is deleted, the `watch` command should print one DELETED line, whether or not
+    the object was ever valid.
+    """
     server.create(NODEPOOLS, pool("a", "1m" if once_good else "1", finalizers=["x/y"]))
     async with watching(server, capsys) as screen:
         server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
@@ -100,8 +102,8 @@ async def test_deletion_of_a_quarantined_object_is_printed_once(
 async def test_deletion_right_after_the_quarantine_is_printed_once(
     server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool
 ) -> None:
-    """When an invalid object is deleted before its line is printed, it should print the deletion after that line, and
-    not report a new object of the same name as recovered.
+    """When an object becomes invalid and is deleted right away, the `watch` command should print QUARANTINED and then
+    DELETED, once each. A new object with the same name should be printed as ADDED.
     """
     async with watching(server, capsys) as screen:
         await screen.lines()

@@ -86,8 +86,8 @@ MANAGED = {
 )
 @pytest.mark.parametrize("order", list(permutations(BUILTIN)), ids=" ".join)
 def test_list_fields_may_come_in_any_order(items: list[bytes], order: Sequence[str]) -> None:
-    """When a list response has its fields in any order, it should yield the same items, resourceVersion and continue
-    token.
+    """When the top-level fields of a LIST response come in any order, such as `items` before `metadata`, the streaming
+    decoder should return the same items, resourceVersion and continue token.
     """
     page = read(body(*items, order=order))
     assert (texts(page), page.resource_version, page.continue_token) == (items, "9", "t")
@@ -112,7 +112,7 @@ def test_only_the_top_level_items_are_read(form: bytes) -> None:
 
 @pytest.mark.parametrize("name", [b"items", b"\\u0069tems"])
 def test_duplicate_items_field_is_rejected(name: bytes) -> None:
-    """When a response has two `items` fields, it should raise ApiError."""
+    """When a LIST response has two `items` fields, the streaming decoder should raise ApiError."""
     with pytest.raises(ApiError, match="two lists"):
         read(b'{"items":[%b],"%b":[]}' % (builtin("a"), name))
 
@@ -190,7 +190,7 @@ def test_malformed_list_is_rejected(parts: list[bytes]) -> None:
 
 
 def test_large_page_is_read_without_a_second_copy() -> None:
-    """When a large page is read, it should allocate little more than the size of its items."""
+    """When the streaming decoder reads a 2 MB LIST response, its peak memory should stay below 1.2 times that size."""
     text = body(*(builtin(f"p{n}", spec={"filler": "x" * 10_000}) for n in range(200)))
     tracemalloc.start()
     try:
@@ -237,7 +237,9 @@ def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest
 @pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"a":', b"}"), (b'["]\\"]\\\\",', b',"[["]')])
 @pytest.mark.parametrize("depth", [raw_json.MAX_DEPTH, raw_json.MAX_DEPTH + 1, 5_000])
 def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes, depth: int) -> None:
-    """When an object is deeply nested, it should be readable up to the depth limit and quarantined beyond it."""
+    """When an object's JSON is nested more than 768 levels deep (`MAX_DEPTH`), the decoder should quarantine the
+    object, that is, set it aside as invalid. An object at the limit should be decoded normally.
+    """
     item = DECODER.decode(b'{"metadata":{"name":"a"},"spec":%b1%b}' % (opening * (depth - 1), closing * (depth - 1)))
     if depth > raw_json.MAX_DEPTH:
         assert isinstance(item, Withheld)
@@ -254,8 +256,9 @@ def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes,
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
 def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, beyond: int, lists: int) -> None:
-    """When an object's JSON is nested exactly `MAX_DEPTH` levels deep, the decoder should accept the object, and
-    quarantine it at one level more. This should hold for the shortest possible JSON, inside or outside `managedFields`.
+    """When an object's JSON reaches the nesting limit `MAX_DEPTH` in as few bytes as possible, as in `{"":{"":...}}`,
+    the decoder should accept the object. With one more level, even inside `managedFields`, it should quarantine the
+    object.
     """
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
@@ -302,7 +305,7 @@ def test_stripping_managed_fields_changes_nothing_else(
 
 
 def test_equal_labels_are_kept_once() -> None:
-    """When objects have the same labels, the cache should hold them once."""
+    """When two objects have equal labels, the decoder should give both the same labels mapping, to save memory."""
     one, two = (read(body(custom(name, metadata={"name": name, "labels": {"a": "b"}}))).items[0] for name in "xy")
     assert isinstance(one, Item)
     assert isinstance(two, Item)
@@ -311,7 +314,9 @@ def test_equal_labels_are_kept_once() -> None:
 
 
 def test_status_with_items_is_raised_as_an_error() -> None:
-    """When a 200 response is a Status that also has `items`, it should raise the error in the Status."""
+    """When the body of a LIST response is a Status with code 403 that also has an `items` field, the decoder should
+    raise a 403 ApiError instead of returning the items.
+    """
     text = bytearray(b'{"kind":"Status","code":403,"message":"no","items":[' + builtin("a") + b"]}")
     with pytest.raises(ApiError, match="no") as caught:
         read(text)

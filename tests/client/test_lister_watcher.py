@@ -138,7 +138,9 @@ async def test_list_options_become_query_parameters(
 async def test_watch_requests_bookmarks_a_timeout_and_no_compression(
     server: FakeApiServer, api: Any, options: WatchOptions, more: dict[str, str]
 ) -> None:
-    """When a watch is opened, it should ask for bookmarks, its time limit, and no compression."""
+    """When ApiListerWatcher opens a watch, the request should set `allowWatchBookmarks=true`, `timeoutSeconds` and
+    `Accept-Encoding: identity`.
+    """
     server.faults.add(WATCH, faults.Script())
     async with ApiListerWatcher(api, WIDGETS).watch(options):
         pass
@@ -159,7 +161,9 @@ async def test_list_and_watch_send_the_token(server: FakeApiServer) -> None:
 
 
 async def test_invalid_arguments_are_rejected(api: Any) -> None:
-    """When an argument is invalid, it should raise ValueError at construction."""
+    """When ApiListerWatcher gets a namespace for a cluster-scoped resource, or a `max_object_bytes` below 1024, the
+    constructor should raise ValueError.
+    """
     with pytest.raises(ValueError, match="cluster-scoped"):
         ApiListerWatcher(api, CLUSTERS, namespace="a")
     with pytest.raises(ValueError, match="max_object_bytes must be at least 1024, not 1023"):
@@ -230,7 +234,9 @@ async def test_empty_list_keeps_its_resource_version(server: FakeApiServer, api:
     ],
 )
 async def test_non_list_response_is_rejected(server: FakeApiServer, api: Any, body: bytes, message: str) -> None:
-    """When a 200 response is not a list, it should raise an ApiError that describes it without leaking its data."""
+    """When a LIST gets a 200 response that is not a list, such as a Table or a Status, `list()` should raise an
+    ApiError that describes the response without quoting any object's data.
+    """
     with pytest.raises(ApiError, match=message) as caught:
         await listed(server, api, body)
     assert "hunter2" not in str(caught.value)
@@ -292,7 +298,9 @@ async def test_logging_of_items_without_a_key_is_capped(
     ids=["NaN", "surrogate", "UTF-8", "deep", "control character", "annotation", "generation"],
 )
 async def test_item_with_invalid_json_is_quarantined(server: FakeApiServer, api: Any, item: bytes, reason: str) -> None:
-    """When an item is invalid JSON but its key is readable, it should quarantine only that item."""
+    """When a listed or watched object contains invalid JSON, such as `NaN`, but its namespace and name are readable,
+    ApiListerWatcher should quarantine that object (set it aside as invalid) and deliver the others.
+    """
     got = await listed(server, api, page(obj("a"), item, obj("c")))
     assert [type(one) for one in got.items] == [Item, Withheld, Item]
     held = got.items[1]
@@ -310,7 +318,9 @@ async def test_item_with_invalid_json_is_quarantined(server: FakeApiServer, api:
 async def test_large_unparsable_object_does_not_block_the_loop(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a large object cannot be parsed, it should scan for its end without blocking the event loop."""
+    """When a response contains a 100 kB object that cannot be parsed, ApiListerWatcher should find where that object
+    ends without blocking the event loop, and still return the other objects.
+    """
     held: list[int] = []
     parts = brackets._parts
 
@@ -330,7 +340,9 @@ async def test_large_unparsable_object_does_not_block_the_loop(
 
 @pytest.mark.parametrize("more", [',"labels":null', ',"labels":{"a":1}', ',"generation":"x"', ',"annotations":{"a":7}'])
 async def test_wrongly_typed_metadata_is_tolerated(server: FakeApiServer, api: Any, more: str) -> None:
-    """When a metadata field has the wrong type but the key is readable, it should deliver the object normally."""
+    """When an object has a valid name but a metadata field of the wrong type, such as `"generation": "x"`,
+    ApiListerWatcher should still deliver the object.
+    """
     (item,) = (await listed(server, api, page(obj("x", more=more)))).items
     assert isinstance(item, Item)
     assert (item.key, item.labels, item.object.metadata.labels) == ("team-a/x", {}, {})
@@ -371,7 +383,9 @@ async def test_slow_page_is_awaited_for_two_minutes(server: FakeApiServer, api: 
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
 async def test_truncated_page_is_a_connection_error(server: FakeApiServer, api: Any, end: End) -> None:
-    """When a page breaks off, it should be a connection error, never half a page."""
+    """When the connection breaks in the middle of a LIST response, `list()` should raise an ApiError that reports a
+    connection error instead of returning a partial page.
+    """
     server.faults.add(LIST, faults.Script(page(obj("a"))[:-5], end))
     with pytest.raises(ApiError, match="ConnectionError: list"):
         await ApiListerWatcher(api, WIDGETS).list(ListOptions())
@@ -425,7 +439,9 @@ EVENTS: list[tuple[str, tuple[Any, ...], list[Any]]] = [
 async def test_watch_lines_become_events_in_any_chunking(
     server: FakeApiServer, api: Any, steps: tuple[Any, ...], expected: list[Any]
 ) -> None:
-    """When watch lines arrive whole or in small chunks, it should yield the same expected events."""
+    """When a watch response arrives in chunks of three bytes, ApiListerWatcher should yield the same events as when
+    each line arrives whole.
+    """
     assert short(await watched(server, api, *steps)) == expected
     whole = b"".join(steps)
     assert short(await watched(server, api, *(whole[at : at + 3] for at in range(0, len(whole), 3)))) == expected
@@ -450,14 +466,18 @@ async def test_watch_lines_become_events_in_any_chunking(
 async def test_broken_stream_raises_the_matching_error(
     server: FakeApiServer, api: Any, steps: tuple[Any, ...], error: str, kind: type[ApiError]
 ) -> None:
-    """When a watch stream is corrupt or interrupted, it should raise the exception type and reason for that failure."""
+    """When a watch stream is corrupt or interrupted, the exception should identify the type of failure. For example, a
+    proxy's HTML page raises ApiError, and an event with mismatched brackets raises StreamBrokenError.
+    """
     last = (await watched(server, api, *steps))[-1]
     assert type(last) is kind
     assert last.reason == error
 
 
 async def test_indented_status_keeps_its_retry_after(server: FakeApiServer, api: Any) -> None:
-    """When a watch returns an indented Status instead of events, it should report its code and `retryAfterSeconds`."""
+    """When the body of a watch response is a pretty-printed, multi-line 429 Status instead of events, the watch should
+    raise an error with that status code and its `retryAfterSeconds`.
+    """
     body = json.dumps(json.loads(status(429, "TooManyRequests", details={"retryAfterSeconds": 5})), indent=2).encode()
     (error,) = await watched(server, api, body)
     assert (error.status, error.retry_after) == (429, 5)
@@ -512,7 +532,7 @@ async def test_unicode_survives_single_byte_chunks(server: FakeApiServer, api: A
 
 @pytest.mark.parametrize("size", [60 << 10, (64 << 10) + 1, 130 << 10, 3 << 20])
 async def test_line_longer_than_the_http_buffer_is_delivered(server: FakeApiServer, api: Any, size: int) -> None:
-    """When a line is longer than the HTTP library's buffers, it should arrive."""
+    """When a watch event is larger than aiohttp's read buffer, for example 3 MiB, the watch should deliver it whole."""
     sent = line("ADDED", obj("a", spec=b'"' + b"x" * size + b'"'))
     (event,) = await watched(server, api, *(sent[at : at + 16384] for at in range(0, len(sent), 16384)))
     assert len(event.object["spec"]) == size
@@ -537,7 +557,7 @@ async def test_ignored_events_are_logged(server: FakeApiServer, api: Any, caplog
 
 
 async def test_watch_without_response_headers_times_out(server: FakeApiServer, api: Any) -> None:
-    """When a watch is not opened within 120 s, it should be given up."""
+    """When a watch request gets no response headers within 120 s, `watch()` should raise ApiError."""
     server.faults.add(WATCH, faults.NoAnswer())
     begin = asyncio.get_running_loop().time()
     with pytest.raises(ApiError, match="no answer within 120 s"):
@@ -547,7 +567,9 @@ async def test_watch_without_response_headers_times_out(server: FakeApiServer, a
 
 
 async def test_stalled_watch_ends_after_its_timeout(server: FakeApiServer, api: Any) -> None:
-    """When a watch goes silent, it should end 30 s after its time limit at the latest, with its connection closed."""
+    """When the server stops sending and never ends a watch, ApiListerWatcher should raise a timeout error 30 s after
+    `timeoutSeconds` has elapsed, and close the connection.
+    """
     begin = asyncio.get_running_loop().time()
     *_, error = await watched(server, api, line("ADDED", obj("a")), End.STALL)
     assert "Timeout: watch widgets.v1.example.test: the server did not end the watch" in str(error)
@@ -573,7 +595,9 @@ async def test_idle_watch_ends_without_a_log_line(
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
 async def test_401_awaits_on_unauthorized_once(server: FakeApiServer, verb: str) -> None:
-    """When a request gets a 401, it should await `on_unauthorized` once and then raise the error."""
+    """When a LIST or WATCH gets a 401, ApiListerWatcher should await the caller's `on_unauthorized` callback once, so
+    that the callback can refresh the token, and then raise the 401.
+    """
     server.tokens = {"t2"}
     calls: list[str] = []
 
@@ -754,7 +778,9 @@ async def test_cancellation_leaks_no_task_or_socket(
 
 
 async def test_exiting_a_watch_closes_its_connection_and_generator(server: FakeApiServer, api: Any) -> None:
-    """When a watch is left between two events, its connection should be closed and its generator with it."""
+    """When the caller exits the `async with` block of `watch()` before reading all events, ApiListerWatcher should
+    close the connection and end the event iterator.
+    """
     for name in "abc":
         server.create(WIDGETS, {"metadata": {"name": name}})
     before = our_tasks()

@@ -57,8 +57,8 @@ async def following(
 async def test_objects_outside_the_scope_are_dropped(
     way: str, scope: dict[str, Any], foreign: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the server ignores the namespace or a selector, it should drop the extra objects before `decode` and log
-    once.
+    """When the server returns objects that do not match the requested namespace or selector, the informer should drop
+    them without passing them to the caller's `decode` function, and log that once.
     """
     objects, decoded = [foreign, widget(), foreign], list[KubeObject]()
     events = [event("ADDED", one) for one in objects if way != "list"]
@@ -83,7 +83,9 @@ async def test_object_that_stops_matching_is_removed() -> None:
 
 
 async def test_read_by_name_ignores_other_objects() -> None:
-    """When a list for one name returns other objects, it should ignore them."""
+    """When `Writer.read()` fetches one object with a LIST by name and the server also returns other objects, it should
+    return only the requested object, or None if that object is absent.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), faults.Answer(200, {"items": [widget("a"), widget("b")]}), times=None)
         unused: Any = None
@@ -95,7 +97,9 @@ async def test_read_by_name_ignores_other_objects() -> None:
 
 
 async def test_invalid_object_is_quarantined_only_if_it_may_match() -> None:
-    """When an object is invalid, it should be quarantined only if its labels match the selector or are unreadable."""
+    """When an informer with the selector `app=web` receives an object that contains invalid UTF-8, it should quarantine
+    the object if the label matches or is itself unreadable. Such an object with `app=db` should be ignored.
+    """
     objects = [widget("a", spec="?"), widget("b", app="db", spec="?"), widget("c", app="?")]
     events = [event("ADDED", one).replace(b"?", b"\xff") for one in objects]
     async with following([], events, label_selector="app=web") as informer:
@@ -123,7 +127,9 @@ async def test_events_of_another_kind_are_ignored(resource: Resource) -> None:
     ],
 )
 async def test_objects_with_an_unconventional_kind_are_kept(list_kind: str, listed: int, kind: str) -> None:
-    """When a resource's kind does not correspond to its plural or list kind, it should still cache the objects."""
+    """When the server returns objects with an unexpected `kind`, such as Gizmo items in a WidgetList, the informer
+    should still cache them.
+    """
     events = [event("ADDED", widget("b", kind=kind))]
     async with following([widget(kind=kind)] * listed, events, list_kind=list_kind) as informer:
         assert "shop/b" in informer.lister
@@ -139,7 +145,9 @@ async def test_objects_with_an_unconventional_kind_are_kept(list_kind: str, list
     ],
 )
 async def test_status_without_a_kind_still_triggers_a_relist(line: bytes) -> None:
-    """When a Status without `kind` reports an expired or too large resourceVersion, it should relist immediately."""
+    """When a watch gets a 410 Expired or "Too large resource version" error whose Status has no `kind` field, the
+    informer should still recognize the error and relist at once.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("watch"), faults.Script(line))
         informer = factory.informer(WIDGETS)
@@ -165,7 +173,9 @@ async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: 
 
 @pytest.mark.parametrize("spec", ["good", "?"])
 async def test_object_that_loses_all_labels_is_removed(spec: str) -> None:
-    """When an object loses all its labels, it should be removed from the cache, even if the object is invalid."""
+    """When the label selector is `app` and a MODIFIED event shows an object without any labels, the informer should
+    remove the object from its cache, even if the object is also invalid.
+    """
     changed = widget(spec=spec)
     del changed["metadata"]["labels"]
     events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
@@ -213,8 +223,8 @@ MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"
 async def test_selector_used_as_a_server_query_is_not_filtered_locally(
     options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
 ) -> None:
-    """When a server treats the label selector `q=x` as a search query, so that a LIST returns objects without a `q`
-    label and no object has ever had that label, the informer should cache those objects instead of filtering them out.
+    """When a server treats the label selector `q=x` as a search query and returns only objects without a `q` label, the
+    informer should cache those objects instead of filtering them out on the client.
     """
     options = {"label_selector": "q=x"} | options
     settings = InformerOptions(initial_list="stream" if options.pop("stream", False) else "list")

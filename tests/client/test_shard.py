@@ -27,7 +27,9 @@ from tests.support import WIDGETS
     [("", 0xCBF29CE484222325), ("a", 0xAF63DC4C8601EC8C), ("foobar", 0x85944171F73967E8)],
 )
 def test_uid_hash_is_fnv_1a(uid: str, value: int) -> None:
-    """When a uid is hashed, it should be the published FNV-1a."""
+    """When `hash_uid` hashes a string to assign a shard, the result should match the published 64-bit FNV-1a test
+    vectors.
+    """
     assert hash_uid(uid) == value
 
 
@@ -52,14 +54,14 @@ def test_index_out_of_range_is_rejected(index: int, total: int) -> None:
 
 
 def test_string_index_is_rejected() -> None:
-    """When the index is a string, such as an environment variable, it should raise TypeError."""
+    """When the shard index is a string, as in `Shard("0", 3)`, the constructor should raise TypeError."""
     with pytest.raises(TypeError, match="must be integers, not '0' and 3"):
         Shard("0", 3)  # type: ignore[arg-type]
 
 
 def test_from_hostname_uses_the_statefulset_ordinal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the shard comes from the hostname, it should use the StatefulSet ordinal and reject a missing or too large
-    one.
+    """When the hostname is `my-operator-2`, `Shard.from_hostname(3)` should return the shard with index 2. A hostname
+    without a StatefulSet ordinal, or with an ordinal that is too large, should raise ValueError.
     """
     monkeypatch.setattr("socket.gethostname", lambda: "my-operator-2")
     assert Shard.from_hostname(3) == Shard(2, 3)
@@ -156,7 +158,7 @@ def test_fast_uid_read_never_raises(data: bytes, start: int) -> None:
 
 
 async def test_deletion_in_another_shard_is_not_reported() -> None:
-    """When an object of another shard is deleted, it should not be reported."""
+    """When an object is deleted, only the watch of the shard that owns the object's UID should yield the delete event."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         made = server.create(WIDGETS, {"metadata": {"name": "a"}})
         server.delete(WIDGETS, "a")

@@ -111,7 +111,9 @@ def test_every_log_format_gives_the_same_clues(text: str, clues: Clues) -> None:
 
 
 def test_every_pattern_has_an_example() -> None:
-    """When a pattern is in `decoders.PATTERNS`, it should match at least one example in `ERRORS`."""
+    """When `decoders.PATTERNS` has a regular expression for recognizing a decode error in a log, that expression should
+    match at least one of the sample messages in `ERRORS`.
+    """
     left = [row.pattern for row, pattern in decoders.PATTERNS if not any(pattern.search(text) for text, _ in ERRORS)]
     assert left == []
 
@@ -148,7 +150,9 @@ def test_repeated_errors_are_reported_once() -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) -> None:
-    """When a log has a byte order mark, other line ends and grep's colours, it should give the same errors."""
+    """When a log is UTF-8 or UTF-16 with a byte order mark, ends its lines with LF, CRLF or CR, and contains grep's
+    colour codes, `Log.read` should still find the same decode errors.
+    """
     lines = [f'{LIST}time: invalid duration "{value}"' for value in ("bientôt", "soon")]
     text = end.join(["\ufeff", *["a line \U0001f600"] * 8000, *lines, ""])
     for word in ("invalid", "Shop"):
@@ -167,7 +171,9 @@ def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
 
 
 def test_oversized_log_is_read_in_bounded_memory() -> None:
-    """When a log has overlong lines and too many errors, it should report both and use bounded memory."""
+    """When a log has lines longer than `MAX_LINE` and more than `MAX_ERRORS` decode errors, `Log.read` should skip the
+    excess, report that it did, and use bounded memory.
+    """
     lines = [b"time: invalid duration " + b"x" * size + b"\n" for size in (MAX_LINE, 8 * MAX_LINE)]
     lines += [b"no beginning of a record " * 40 + b"\n"] * 5000
     lines += [b'time: invalid duration "%d"\n' % number for number in range(2 * MAX_ERRORS)]

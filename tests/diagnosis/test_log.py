@@ -144,7 +144,9 @@ def test_two_errors_keep_their_kinds(prefix: str, width: int) -> None:
 
 
 def test_kind_before_the_decode_error_wins() -> None:
-    """When one line aggregates errors of two kinds, it should use the kind that precedes the decode error."""
+    """When one log line joins errors about several Kubernetes kinds, the log parser should attribute the decode error
+    to the kind named just before it, as in `failed to list *v1.Shop: <error>`.
+    """
     (clues,) = errors_in(f"[{NEIGHBOURS[1]}, failed to list *v1.Shop: {WEEK}, {NEIGHBOURS[0]}]")
     assert clues.kind == "Shop"
 

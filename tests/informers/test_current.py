@@ -74,8 +74,9 @@ async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
 
 @pytest.mark.parametrize("why", ["period", "long period", "asked", "lost event"])
 async def test_informer_is_failing_until_an_overdue_relist_succeeds(why: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a periodic, requested or necessary relist fails, the informer should keep retrying and report its health as
-    `failing` until a list succeeds, even if watches still deliver events.
+    """When a relist fails, the informer should keep retrying and report its health as `failing` until a LIST succeeds,
+    even if its watch still delivers events. This applies to relists caused by `relist_period`, `relist()` or a corrupt
+    watch stream.
     """
     server = LaggingServer(WIDGETS, bookmark_period=5)
     server.create("a")
@@ -104,7 +105,9 @@ async def test_informer_is_failing_until_an_overdue_relist_succeeds(why: str, ca
 
 
 async def test_overdue_relist_is_retried_soon_after_an_outage() -> None:
-    """When the server recovers from a long outage, it should retry an overdue relist without waiting out its backoff."""
+    """When a periodic relist has failed throughout a long outage and the API server recovers, the informer should be
+    healthy again in about two minutes instead of waiting out the relist's backoff.
+    """
     server = LaggingServer(WIDGETS)
     server.create("a")
     async with SharedInformer(server, options=InformerOptions(relist_period=1000)) as informer:

@@ -97,7 +97,9 @@ async def test_source_that_returns_dicts_raises_type_error(item: object) -> None
 
 @pytest.mark.parametrize("result", [[], {"items": []}])
 async def test_list_result_that_is_not_a_page_stops_the_informer(result: object) -> None:
-    """When `list()` returns a list or a dict, the informer should end with an error that names Page and ListWatch."""
+    """When `list()` of a custom ListerWatcher returns a Python list or dict instead of a Page, the informer should stop
+    with a TypeError that points to the Page and ListWatch classes.
+    """
 
     class Plain(Scripted):
         async def list(self, _options: ListOptions) -> object:
@@ -162,7 +164,9 @@ async def test_overdue_source_call_is_logged_once_and_not_cancelled(
 
 
 async def test_overdue_watch_is_logged_only_once_it_is_idle(caplog: pytest.LogCaptureFixture) -> None:
-    """When a watch ignores its timeout but delivers events, it should be reported only after it has fallen silent."""
+    """When the watch of a custom ListerWatcher runs past its timeout, the informer should log nothing while events
+    still arrive, and warn once after they stop.
+    """
 
     async def events():
         for version in range(2, 122):
@@ -179,7 +183,9 @@ async def test_overdue_watch_is_logged_only_once_it_is_idle(caplog: pytest.LogCa
 
 
 async def test_slow_calls_within_their_timeouts_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """When each page and watch finishes within its timeout, it should log nothing, even after the informer stops."""
+    """When a custom ListerWatcher is slow but each `list()` and `watch()` call stays within its timeout, the informer
+    should log no warning about a hung call, even after it has stopped.
+    """
     async with SharedInformer(SlowSource(page=110, pages=5, opening=110)) as informer:
         await asyncio.sleep(HOUR)
         assert len(informer.lister) == 5
@@ -240,8 +246,8 @@ async def test_failing_index_function_makes_only_its_index_incomplete() -> None:
 
 @pytest.mark.parametrize("how", ["update", "delete", "update in a list", "missing from a list", "quarantine, delete"])
 async def test_an_index_becomes_complete_again(how: str) -> None:
-    """When the object that an index function raised for is fixed or deleted, it should allow reads with
-    `require_complete` again.
+    """When an index function has raised for an object and that object is then fixed or deleted, `by_index(...,
+    require_complete=True)` should succeed again.
     """
     bench, lister = await cache_with_failing_index()
     a, fixed = good(obj("a", team="x")), good(obj("b", 2, team="y"))

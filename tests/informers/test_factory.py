@@ -91,7 +91,9 @@ def widget(name: str, *, namespace: str = "team-a", labels: dict | None = None, 
 
 
 async def test_equivalent_requests_share_one_informer(server: FakeApiServer, client):
-    """When a resource is requested again with equivalent arguments, it should return the same informer and list once."""
+    """When `factory.informer()` is called twice for a resource with equivalent arguments, such as `namespace=""` and
+    `namespace=None`, it should return the same informer and send only one LIST.
+    """
     server.create(WIDGETS, widget("a"))
     async with InformerFactory(client) as factory:
         one = factory.informer(WIDGETS)
@@ -123,7 +125,9 @@ def as_dict(obj: KubeObject) -> dict:
     ],
 )
 async def test_conflicting_decode_or_checks_raise_value_error(client, first: dict, second: dict, difference: str):
-    """When an informer is requested again with a different `decode` or `checks`, it should raise and name the argument."""
+    """When `factory.informer()` is called again for the same resource, namespace and selectors but with a different
+    `decode` function or validation `checks`, it should raise a ValueError that names the differing argument.
+    """
     async with InformerFactory(client) as factory:
         scope = {"namespace": "team-a", "label_selector": "app=web"}
         factory.informer(WIDGETS, **scope, **first)
@@ -286,7 +290,9 @@ async def test_forbidden_list_fails_wait_for_sync_early(server: FakeApiServer, c
 
 
 async def test_one_forbidden_informer_fails_a_wait_without_timeout(server: FakeApiServer, client):
-    """When one informer keeps getting 403 and another 503, it should fail a wait without a timeout and name both."""
+    """When one informer keeps getting 403 and another 503, `factory.wait_for_sync()` without a timeout should raise a
+    SyncError that names both informers instead of waiting forever.
+    """
     server.forbid(WIDGETS, "list")
     server.faults.add(match("list", CLUSTERS), faults.Answer(503, "later"), times=None)
     async with InformerFactory(client) as factory:
@@ -427,7 +433,9 @@ async def test_stopping_the_factory_fails_a_pending_wait_for_sync(server: FakeAp
     "check", [checks.duration("spec.drainTimeout"), checks.schema(WIDGET_CRD)], ids=["field", "schema"]
 )
 async def test_metadata_only_rejects_checks_of_other_fields(check: Any) -> None:
-    """When `metadata_only` is set, it should reject checks of other fields, because they would always pass."""
+    """When an informer has `metadata_only=True` and a validation check of a field such as `spec.drainTimeout`, creating
+    it should raise ValueError, because the check would never see that field.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(ValueError, match="cannot be used with metadata_only=True"):
             factory.informer(WIDGETS, checks=[check], metadata_only=True)
@@ -437,8 +445,9 @@ async def test_metadata_only_rejects_checks_of_other_fields(check: Any) -> None:
 
 
 async def test_managed_fields_and_metadata_only_trim_objects() -> None:
-    """When `managed_fields=False` or `metadata_only=True` is given, it should drop managedFields or request
-    PartialObjectMetadata, and reject conflicting settings for one informer.
+    """When an informer has `managed_fields=False`, it should drop managedFields, and with `metadata_only=True` it
+    should request PartialObjectMetadata. Requesting an existing informer with other values for these options should
+    raise ValueError.
     """
     managed = [{"manager": "a", "fieldsV1": {}}]
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -469,8 +478,8 @@ async def test_managed_fields_and_metadata_only_trim_objects() -> None:
     ids=" ".join,
 )
 async def test_each_object_belongs_to_exactly_one_shard(server: FakeApiServer, settings: dict[str, Any]):
-    """When each replica watches one shard, it should keep every object, valid or not, in one replica until its
-    deletion.
+    """When three informers each watch one of three shards of a resource, every object, valid or invalid, should be held
+    by exactly one of them until the object is deleted.
     """
     keys = {f"{namespace}/w{number}" for namespace in ("team-a", "team-b") for number in range(10)}
     change_counts: list[Counter[str]] = []
@@ -553,7 +562,9 @@ class Anything:
 
 @pytest.mark.parametrize("way", ["text", "list", "model", "optional", "wrap", "no factory"])
 async def test_complete_read_of_an_unwatched_namespace_raises(way: str) -> None:
-    """When an unwatched namespace is listed with `require_complete`, it should raise NotFollowedError."""
+    """When an informer watches only the namespace `shop`, `lister.list(namespace="bank", require_complete=True)` should
+    raise NotFollowedError instead of returning an empty list.
+    """
     wrap: Any = (
         (lambda source: SimpleNamespace(resource=WIDGETS, list=source.list, watch=source.watch))
         if way == "wrap"

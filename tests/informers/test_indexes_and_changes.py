@@ -29,7 +29,9 @@ from tests.support import WIDGETS, Replay, by_spec, gone, good, names, obj, shor
 
 
 async def test_index_added_before_or_after_start_covers_all_objects():
-    """When an index is added before or after the start, it should index all objects, and reject a coroutine function."""
+    """When `add_index` is called before or after the informer starts, the index should cover all cached objects. An
+    `async def` index function should raise TypeError.
+    """
     fake = source()
     fake.create("a", {"tags": ["x"]})
     informer = SharedInformer(fake)
@@ -80,7 +82,9 @@ async def test_changes_yields_existing_objects_then_events_until_stop(when: str)
 
 
 async def test_only_adds_of_existing_objects_are_marked_initial():
-    """When `changes()` yields adds, it should set `initial` only for objects that were already cached."""
+    """When `informer.changes()` yields an add event, `initial` should be True for an object that was cached before the
+    iteration began, and False for an object created later.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -115,7 +119,9 @@ async def test_changes_raises_when_the_informer_crashes():
 
 
 async def test_leaving_changes_early_releases_its_queue_and_reader():
-    """When the `changes()` block is exited early, it should remove its queue and end any pending iteration."""
+    """When the caller exits `async with informer.changes()` early, the informer should discard that consumer's event
+    queue, and end the iteration of any task that is still waiting for an event.
+    """
     fake = source("a", "b")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -147,7 +153,9 @@ async def test_timeout_while_reading_changes_loses_nothing():
 
 
 async def test_second_concurrent_reader_of_an_iterator_is_rejected():
-    """When two tasks wait on one iterator, it should raise in the second and deliver the change to the first."""
+    """When two tasks wait on the same `informer.changes()` iterator, the second task should get a RuntimeError, and the
+    first should get the next event.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer, informer.changes() as changes:
         await anext(changes)
@@ -202,8 +210,8 @@ class LargeSource:
 
 
 async def test_indexing_a_large_cache_does_not_block_the_loop():
-    """When an index is added to 50,000 objects, it should yield to the event loop, raise NotSyncedError on reads until
-    the index is built, and include concurrent changes.
+    """When `add_index` is called on a cache of 50,000 objects, it should build the index without blocking the event
+    loop, and include changes made in the meantime. Until then, reading the index should raise NotSyncedError.
     """
     large = LargeSource()
     async with SharedInformer(large) as informer:

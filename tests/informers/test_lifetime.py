@@ -70,7 +70,9 @@ async def in_a_task(call: Awaitable[Any]) -> Any:
 
 @pytest.mark.long
 async def test_start_and_stop_work_from_different_tasks(host) -> None:
-    """When different tasks start, use and stop an informer or factory, it should cancel none of them and leak no task."""
+    """When `start()`, `wait_for_sync()` and `stop()` are each called from a different asyncio task, the informer or
+    factory should run until `stop()` and leak no task.
+    """
     host, informer_of = host()
     await host.stop()  # a host cleans up, whether it came to the start or not
     await in_a_task(host.start())
@@ -93,8 +95,8 @@ async def test_start_and_stop_work_from_different_tasks(host) -> None:
 
 @pytest.mark.parametrize("form", ["plain", "coroutine function", "one that raises", "none"])
 async def test_crash_is_reported_by_on_failure_and_stopped(host, form: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When an informer crashes, it should stop, pass the error to `on_failure`, return it from `stopped()`, and not
-    cancel the caller.
+    """When an informer started with `start()` crashes, the `on_failure` callback should receive the exception and
+    `await stopped()` should return it. The task that called `start()` should not be cancelled.
     """
     failures: list[BaseException] = []
 

@@ -58,7 +58,9 @@ async def api() -> AsyncIterator[ApiClient]:
 async def test_peak_memory_of_a_list_stays_near_the_cache_size(
     api: ApiClient, options: dict[str, Any], kept: int
 ) -> None:
-    """When a large list response is read twice, it should use at most a few megabytes more than the cache retains."""
+    """When an informer lists and then relists a large collection, its peak memory should exceed the size of its cache
+    by at most a few megabytes.
+    """
     tracemalloc.start()
     try:
         async with InformerFactory(api) as factory:

@@ -107,7 +107,9 @@ def test_older_pickle_gets_the_default_max_backoff():
 
 
 def test_older_pickle_of_a_subclass_gets_the_default_max_backoff():
-    """When an attrs subclass restores a state without max_backoff, it should have the default too."""
+    """When a subclass of InformerOptions was pickled by a release without `max_backoff`, the unpickled options should
+    have the default `max_backoff`.
+    """
 
     @frozen
     class TeamOptions(InformerOptions):

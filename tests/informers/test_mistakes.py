@@ -53,7 +53,9 @@ async def test_wrong_argument_types_of_informer_show_the_correct_form(mistake: s
 
 @pytest.mark.parametrize("pattern", ["def*", "default,shop", "!shop"])
 async def test_namespace_pattern_is_rejected(pattern: str) -> None:
-    """When the namespace is a pattern, as kopf allows, it should raise ValueError instead of syncing an empty cache."""
+    """When `namespace` is a kopf-style pattern such as `def*` or `!shop`, creating the informer should raise ValueError
+    instead of syncing an empty cache.
+    """
     async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         for call in (
             lambda: factory.informer(PODS, namespace=pattern),
@@ -78,13 +80,17 @@ async def test_sources_reject_wrong_argument_types_like_the_factory() -> None:
 
 @pytest.mark.parametrize("path", ["$", "$.spec.timeout", '$["spec"]', ".spec.timeout"])
 def test_jsonpath_is_rejected_as_a_field_path(path: str) -> None:
-    """When a check's field path is written as JSONPath, it should raise ValueError instead of passing every object."""
+    """When a validation check is given a JSONPath, as in `checks.duration("$.spec.timeout")`, it should raise a
+    ValueError that shows the plain dotted form.
+    """
     with pytest.raises(ValueError, match="is not a valid field path; use a path such as spec.drainTimeout"):
         checks.duration(path)
 
 
 def test_nested_field_name_may_start_with_a_dollar() -> None:
-    """When a nested field's name begins with `$`, as `$ref` does, it should accept the field path."""
+    """When a validation check is given the field path `spec.$ref`, it should accept the path instead of mistaking it
+    for JSONPath.
+    """
     assert checks.duration("spec.$ref").path == "spec.$ref"
 
 
@@ -114,7 +120,9 @@ async def test_handler_with_a_wrong_signature_is_rejected(what: str, function: C
 
 
 async def test_non_callable_handler_is_rejected() -> None:
-    """When the result of a call is passed as a handler, it should raise TypeError from `add_handler`."""
+    """When the caller writes `on_add=f(...)` instead of `on_add=f`, `add_handler` should raise a TypeError that
+    explains the mistake.
+    """
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(
             TypeError, match=r"on_add must be a function, not int; if you wrote a call .* pass f without"
@@ -137,7 +145,9 @@ async def test_unusable_failure_callbacks_are_rejected_at_construction() -> None
 
 
 async def test_wrap_that_returns_no_lister_watcher_is_rejected() -> None:
-    """When `wrap` returns None or another object that is not a ListerWatcher, it should raise TypeError."""
+    """When the factory's `wrap` function, which decorates each ListerWatcher, returns something else, such as None,
+    `factory.informer()` should raise TypeError.
+    """
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         for wrap in (lambda _: None, lambda _: object()):
             async with InformerFactory(api, wrap=wrap) as factory:  # type: ignore[arg-type]  # the mistake
@@ -159,7 +169,9 @@ async def test_lister_rejects_a_dict_as_label_selector() -> None:
 
 
 async def test_wait_for_version_rejects_none() -> None:
-    """When the resourceVersion is None, as in some DELETE responses, it should raise ValueError."""
+    """When `wait_for_version` gets None as the resourceVersion, which some DELETE responses lack, it should raise
+    ValueError.
+    """
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(ValueError, match="must be a string of decimal digits.*, not None"):
             await informer.wait_for_version(None, timeout=1)  # type: ignore[arg-type]  # the mistake
@@ -178,7 +190,9 @@ async def test_kopf_style_handler_is_rejected_with_its_signature() -> None:
     ("resource", "namespace", "hint"), [(PODS, "", True), (PODS, "shop", False), (CLUSTERS, "", False)]
 )
 async def test_not_found_hints_at_a_missing_namespace(resource: Resource, namespace: str, hint: bool) -> None:
-    """When a namespaced object is read without a namespace, it should say in NotFoundError that it is namespaced."""
+    """When `lister.get("web")` is called for a Pod without a namespace, the NotFoundError should point out that the
+    resource is namespaced.
+    """
     async with SharedInformer(FakeListerWatcher(resource)) as informer:
         await informer.wait_for_sync(timeout=5)
         with pytest.raises(NotFoundError) as error:

@@ -66,7 +66,9 @@ def forbid(server: FakeApiServer, namespace: str) -> None:
 async def test_one_informer_serves_exactly_the_listed_namespaces(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When several namespaces are given, it should serve them from one informer and raise NotFollowedError for others."""
+    """When `factory.informer()` gets `namespace=["a", "b"]`, one lister should return the objects of both namespaces.
+    Reading any other namespace should raise NotFollowedError.
+    """
     informer = factory.informer(WIDGETS, namespace=["b", "a"])
     assert factory.informer(WIDGETS, namespace=("a", "b", "a")) is informer
     assert factory.informer(WIDGETS, namespace="a") is not informer
@@ -97,7 +99,9 @@ async def test_one_informer_serves_exactly_the_listed_namespaces(
 
 
 async def test_handlers_receive_events_from_every_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a handler is added at any time, it should get the events of every namespace and sync only after all have."""
+    """When a handler is added to a multi-namespace informer before, during or after the initial sync, it should get the
+    events of every namespace. Its `has_synced` should stay False until all namespaces have synced.
+    """
     server.faults.add(match("list", WIDGETS, namespace="b"), faults.status_answer(503, "Busy", "later"), times=2)
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     early, between, late = Replay(), Replay(), Replay()
@@ -124,7 +128,9 @@ async def test_handlers_receive_events_from_every_namespace(server: FakeApiServe
 async def test_forbidden_namespace_is_named_and_others_stay_readable(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When one namespace is forbidden, it should name it in errors and health, and fail only reads that include it."""
+    """When RBAC forbids one namespace of a multi-namespace informer, the SyncError and `informer.health` should name
+    that namespace. Lister reads that are limited to another namespace should still work.
+    """
     forbid(server, "b")
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     with pytest.raises(SyncError, match=r"widgets.* .ns=b. is not synced: 403 Forbidden") as caught:
@@ -248,7 +254,9 @@ READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
 async def test_reads_in_other_threads_survive_concurrent_additions(
     factory: InformerFactory, read: Callable[..., object]
 ) -> None:
-    """When an informer or a namespace is added at any step of a read in another thread, the read should not fail."""
+    """When another thread is reading the state of a factory or informer while an informer and a namespace are added,
+    the read should not raise, wherever the addition interrupts it.
+    """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
     followed: Any = informer.scopes
@@ -300,7 +308,9 @@ async def test_removing_a_namespace_unblocks_waits_on_all_namespaces(
 
 
 async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a namespace that cannot be listed is being added, it should report `failing` but stay ready."""
+    """When `add_namespace` is waiting for a namespace that RBAC forbids, the informer should report its health as
+    `failing`, but the readiness probe should still return 200.
+    """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     assert readiness(informer)[0] == 503
     await informer.wait_for_sync(timeout=10)
@@ -318,7 +328,9 @@ async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServe
 async def test_one_namespace_of_invalid_objects_keeps_readiness(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When all objects of one namespace are invalid, it should stay ready as long as another has a valid object."""
+    """When all objects in one namespace of a multi-namespace informer are invalid, the readiness probe should return
+    200 as long as another namespace has a valid object.
+    """
     for name in ("bad1", "bad2"):
         server.create(WIDGETS, widget("d", name, timeout="1"))
     informer = factory.informer(WIDGETS, namespace=["a", "d"], checks=[TIMEOUT_CHECK])
@@ -331,7 +343,9 @@ async def test_one_namespace_of_invalid_objects_keeps_readiness(
 
 
 async def test_stop_fails_a_pending_add_namespace(server: FakeApiServer) -> None:
-    """When the factory stops during `add_namespace`, it should fail that call and return None from `stopped()`."""
+    """When the factory stops while `add_namespace` is waiting for the sync, that call should raise SyncError.
+    `informer.stopped()` should return None, which means a clean stop.
+    """
     forbid(server, "c")
     async with server.api_client() as client:
         async with InformerFactory(client) as factory:
@@ -346,7 +360,9 @@ async def test_stop_fails_a_pending_add_namespace(server: FakeApiServer) -> None
 
 
 async def test_crash_in_one_namespace_is_reported_by_changes_and_stopped(server: FakeApiServer) -> None:
-    """When the source of one namespace crashes, it should report the error through `changes()` and `stopped()`."""
+    """When the ListerWatcher of one namespace crashes in a multi-namespace informer, iterating `informer.changes()`
+    should raise InformerError, and `informer.stopped()` should return the original exception.
+    """
 
     def wrap(source: Any) -> Any:
         return CrashingSource(source) if source.selects("b", {}) else source
@@ -454,7 +470,9 @@ async def test_cancelled_add_namespace_leaves_no_objects(server: FakeApiServer, 
 async def test_namespace_is_added_unless_all_callers_cancel(
     server: FakeApiServer, factory: InformerFactory, gives_up: str
 ) -> None:
-    """When two callers add the same namespace, it should watch the namespace unless both are cancelled."""
+    """When two tasks call `add_namespace("c")` concurrently and one is cancelled, the informer should still add the
+    namespace. If both are cancelled, it should not.
+    """
     server.faults.add(match("list", WIDGETS, namespace="c"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a"])
     await informer.wait_for_sync(timeout=10)
@@ -475,7 +493,9 @@ async def test_namespace_is_added_unless_all_callers_cancel(
 async def test_timeout_of_add_namespace_keeps_an_initial_namespace(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When `add_namespace` times out for one of the initial namespaces, it should keep watching that namespace."""
+    """When an informer was created with `namespace=["a", "b"]` and a redundant `add_namespace("b")` times out, the
+    informer should keep watching `b`.
+    """
     server.faults.add(match("list", WIDGETS, namespace="b"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     with pytest.raises(SyncError):
@@ -486,7 +506,9 @@ async def test_timeout_of_add_namespace_keeps_an_initial_namespace(
 
 @pytest.mark.parametrize("cancelled", [False, True])
 async def test_namespace_added_during_its_removal_is_watched(server: FakeApiServer, cancelled: bool) -> None:
-    """When a namespace is added again before its removal has finished, even a cancelled removal, it should watch it."""
+    """When `add_namespace("b")` is called while `remove_namespace("b")` is still running or was just cancelled, the
+    cache and the handlers should end up with the current objects of `b`.
+    """
     async with server.api_client() as client, InformerFactory(client, wrap=SlowClosingSource) as factory:
         informer, replay = factory.informer(WIDGETS, namespace=["a", "b"]), Replay()
         informer.add_handler(on_change=replay)
@@ -677,8 +699,9 @@ async def test_wait_until_rejects_another_namespace(factory: InformerFactory) ->
 async def test_a_scale_is_not_rejected_for_its_labels(
     server: FakeApiServer, factory: InformerFactory, namespace: Any, labels: str, expected: bool | None
 ) -> None:
-    """When `informer.selects()` is asked whether the informer watches the object behind a Scale subresource, it should
-    compare the namespace, but return None (unknown) for a label selector, because a Scale carries no labels.
+    """When `informer.selects(obj)`, which tells whether an object matches the informer's filters, gets a Scale
+    subresource, it should compare the namespace. For a label selector it should return None (unknown), because a Scale
+    has no labels.
     """
     server.patch(WIDGETS, "a1", {"metadata": {"labels": {"x": "y"}}}, namespace="a")
     informer = factory.informer(WIDGETS, namespace=namespace, label_selector=labels)

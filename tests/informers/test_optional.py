@@ -92,7 +92,9 @@ async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
 async def test_kind_installed_during_an_outage_is_found_afterwards(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When a kind is installed while the server is unreachable, it should report `failing` and sync after the outage."""
+    """When the CRD of an `optional=True` informer is installed while the API server is unreachable, the informer should
+    report `failing` during the outage and cache the objects afterwards.
+    """
     informer = factory.informer(WIDGETS, optional=True)
     await informer.wait_for_sync()
     await server.stop()
@@ -107,7 +109,9 @@ async def test_kind_installed_during_an_outage_is_found_afterwards(
 async def test_unserved_version_keeps_the_cache_and_names_the_served_one(
     server: FakeApiServer, factory: InformerFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When only another API version is served, it should name that version and keep the cached objects."""
+    """When an `optional=True` informer watches v1 of a CRD and the server switches to serving only v2, the informer
+    should keep its cached objects and report `failing` with an error that names v2.
+    """
     install(server)
     informer = factory.informer(WIDGETS, optional=True)
     await asyncio.sleep(5)
@@ -123,7 +127,9 @@ async def test_unserved_version_keeps_the_cache_and_names_the_served_one(
 
 
 async def test_wrong_scope_fails_the_sync_with_a_hint(factory: InformerFactory) -> None:
-    """When a cluster-scoped kind is requested in a namespace, it should fail the wait and name the mistake."""
+    """When an `optional=True` informer requests a cluster-scoped resource in a namespace, `wait_for_sync` should raise
+    a SyncError that suggests `namespaced=False`, instead of treating the CRD as not installed.
+    """
     informer = factory.informer(evolve(CLUSTERS, namespaced=True), namespace="a", optional=True)
     with pytest.raises(SyncError, match="is cluster-scoped: pass namespaced=False"):
         await asyncio.wait_for(informer.wait_for_sync(), 100)

@@ -8,7 +8,9 @@ from informer import InformerOptions
 
 @pytest.mark.parametrize("name", fields_dict(InformerOptions))
 def test_option_missing_from_a_pickle_has_its_default(name):
-    """When options were pickled by a release that lacked a field, it should load them with that field's default."""
+    """When InformerOptions were pickled by an older release that lacked an option, that option should have its default
+    value after unpickling.
+    """
     state = InformerOptions().__getstate__()
     del state[name]
     loaded = InformerOptions.__new__(InformerOptions)

@@ -18,8 +18,8 @@ OBJECT = {"metadata": {"name": "x", "namespace": "a"}}
 
 @pytest.mark.parametrize("was_bad", [False, True])
 async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> None:
-    """When the reflector sends a LIST only to check the server's resourceVersion, it should not quarantine or release
-    the returned object, even if the object was added to or removed from `checks.known_bad` in the meantime.
+    """When the reflector sends a LIST only to learn the server's resourceVersion, the returned object should neither
+    enter nor leave the quarantine of invalid objects, even if validating it would now give a different result.
     """
     keys = {"a/x"} if was_bad else set()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -33,8 +33,9 @@ async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> Non
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])
 async def test_deleting_a_never_valid_object_triggers_a_singleton(how: str) -> None:
-    """When an object that was always invalid is deleted, or its namespace is no longer watched, the informer should
-    trigger a singleton (a reconciler that is not tied to one object), but send no delete event to ordinary handlers.
+    """When an object that was never valid is deleted or its namespace is no longer watched, the informer should trigger
+    a singleton, which is a reconciler for the whole collection. Ordinary handlers, which never saw an add, should get
+    no delete event.
     """
     counts, changes = [], []
 

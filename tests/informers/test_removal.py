@@ -78,7 +78,9 @@ async def test_removal_stops_only_that_informer(server, factory, registry, optio
 
 @EVERY_KIND
 async def test_a_removed_informer_never_looks_empty(factory, options) -> None:
-    """When a removed informer is used, it should raise and not report that objects are absent."""
+    """When an informer is read after `factory.remove_informer()`, its lister and indexes should raise NotFollowedError
+    instead of looking like an empty cache.
+    """
     widgets = factory.informer(WIDGETS, **options)
     index = widgets.add_index("all", lambda _: ["x"])
     await widgets.wait_for_sync(timeout=5)
@@ -111,7 +113,9 @@ async def test_pending_waits_fail(factory, options) -> None:
 
 @pytest.mark.parametrize("options", [{}, {"namespace": ["shop", "mall"]}])
 async def test_removing_an_unsynced_informer_lets_the_factory_sync(factory, options) -> None:
-    """When the informer that holds up the factory's sync is removed, that wait should succeed and its own should fail."""
+    """When `factory.wait_for_sync()` is blocked by one informer and that informer is removed, the call should return.
+    The removed informer's own `wait_for_sync()` should raise InformerError.
+    """
     factory.informer(WIDGETS)
     absent = factory.informer(type(WIDGETS)("example.test", "v1", "absents"), **options)
     waits = asyncio.gather(factory.wait_for_sync(timeout=60), absent.wait_for_sync(timeout=60), return_exceptions=True)
@@ -124,7 +128,9 @@ async def test_removing_an_unsynced_informer_lets_the_factory_sync(factory, opti
 
 @EVERY_KIND
 async def test_memory_is_released(factory, options) -> None:
-    """When the caller keeps a removed informer, its cache and quarantine should be released all the same."""
+    """When the caller still holds a reference to an informer after `factory.remove_informer()`, the informer's cached
+    and quarantined objects should be garbage collected anyway.
+    """
     widgets = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK], **options)
     widgets.add_handler(on_add=lambda _: None)
     await widgets.wait_for_sync(timeout=5)
@@ -138,7 +144,9 @@ async def test_memory_is_released(factory, options) -> None:
 
 
 async def test_replacement_reuses_the_metric_labels(factory, registry) -> None:
-    """When an informer is requested again during its removal, it should give the new one the same metric labels."""
+    """When `factory.informer()` is called for a resource whose previous informer is still being removed, the new
+    informer should export its metrics under the same labels.
+    """
     old = factory.informer(WIDGETS)
     await old.wait_for_sync(timeout=5)
     removal = asyncio.create_task(factory.remove_informer(old))
@@ -161,7 +169,9 @@ async def test_handler_can_remove_its_own_informer(factory, caplog: pytest.LogCa
 
 
 async def test_removal_works_before_start_and_after_stop(factory) -> None:
-    """When an informer has not begun to run, or its factory has stopped, it should be removed all the same."""
+    """When an informer has not started running yet, or its factory has already stopped, `factory.remove_informer()`
+    should still remove it.
+    """
     await factory.remove_informer(factory.informer(WIDGETS))
     pods = factory.informer(PODS)
     await pods.wait_for_sync(timeout=5)
@@ -171,7 +181,9 @@ async def test_removal_works_before_start_and_after_stop(factory) -> None:
 
 
 async def test_removal_rejects_a_resource_or_a_foreign_informer(factory) -> None:
-    """When the argument is a resource or another factory's informer, the error should say so."""
+    """When `factory.remove_informer()` gets a Resource instead of an informer, it should raise TypeError. An informer
+    that the factory did not create should raise ValueError.
+    """
     with pytest.raises(TypeError, match=r"an informer that factory\.informer\(\) returned, not Resource"):
         await factory.remove_informer(WIDGETS)
     with pytest.raises(ValueError, match="does not belong to this factory"):
@@ -213,7 +225,9 @@ async def test_informer_used_by_a_drainer_cannot_be_removed(server: FakeApiServe
 
 @pytest.mark.parametrize("resource", [CLUSTERS, PODS], ids=["never synced", "synced"])
 async def test_controllers_reconcile_after_an_unused_informer_is_removed(server: FakeApiServer, resource) -> None:
-    """When an informer that no controller uses is removed from a manager, the controllers should start or go on."""
+    """When an informer that no controller uses is removed from a Manager's factory, the controllers should reconcile
+    afterwards, whether or not that informer had ever synced.
+    """
     calls = Calls()
     async with managing(server.api_client()) as manager:
         other = manager.factory.informer(resource, namespace=["shop"] if resource.namespaced else None)
@@ -227,7 +241,9 @@ async def test_controllers_reconcile_after_an_unused_informer_is_removed(server:
 
 @pytest.mark.long
 async def test_repeated_add_and_remove_leaks_nothing(server: FakeApiServer, registry: CollectorRegistry) -> None:
-    """When informers are added and removed a thousand times, no task, watch, series or object should be left over."""
+    """When informers are added to and removed from a factory 1,000 times, the factory should leak no asyncio tasks,
+    watches, Prometheus series or Python objects.
+    """
     fake: FakeListerWatcher = source("a", "b")
     options = InformerOptions(registry=registry, resync_period=60)
 

@@ -145,7 +145,9 @@ async def test_crash_cancels_the_block_and_raises_the_cause():
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
 @pytest.mark.parametrize("end", ["bug", "the body is left"])
 async def test_stop_or_crash_fails_pending_waits(wait, end: str):
-    """When the informer stops or crashes, it should raise InformerError from pending and later waits."""
+    """When the informer stops or crashes, pending and later calls that wait on it, such as `wait_for_sync`, should
+    raise InformerError instead of hanging.
+    """
     fake = source()
     fake.fail_lists(*[CONNECTION_REFUSED] * 100)
     informer = SharedInformer(fake)
@@ -170,7 +172,9 @@ async def test_stop_or_crash_fails_pending_waits(wait, end: str):
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
 async def test_immediate_exit_fails_pending_waits(wait):
-    """When the `async with` block exits before the informer has run, it should raise InformerError from a pending wait."""
+    """When `async with informer` exits before the informer has run, a call such as `wait_for_sync` in another task
+    should raise InformerError instead of hanging.
+    """
     async with SharedInformer(source()) as informer:
         waiting = asyncio.create_task(wait(informer))
     async with asyncio.timeout(1):
@@ -180,7 +184,9 @@ async def test_immediate_exit_fails_pending_waits(wait):
 
 
 async def test_crash_during_wait_for_sync_raises_the_cause():
-    """When an internal task crashes while the block waits for the sync, it should raise that error, not SyncError."""
+    """When one of the informer's tasks crashes while the caller awaits `wait_for_sync()` inside `async with informer`,
+    the caller should get the original exception instead of SyncError.
+    """
     fake = source()
     fake.fail_lists(*[CONNECTION_REFUSED] * 100)
     informer = SharedInformer(fake)
@@ -297,7 +303,9 @@ async def test_resync_redelivers_valid_objects_without_requests():
     ids=["none", "scope", "two lines", "long"],
 )
 async def test_name_appears_escaped_and_truncated_in_messages(given: str, name: str):
-    """When an informer has a name, it should show it, escaped and truncated, in errors, its repr and its task's name."""
+    """When `InformerOptions.name` is set, the name should appear in the informer's errors, repr and asyncio task name,
+    with line breaks escaped and cut to 120 characters.
+    """
     informer = SharedInformer(source("a"), options=InformerOptions(name=given))
     assert informer.name == name
     assert repr(informer) == f"SharedInformer({name}, starting)"
@@ -422,7 +430,9 @@ async def test_on_unhealthy_is_called_once_per_outage(error: BaseException):
 
 @pytest.mark.parametrize("start", [1010.5302667555535, 3945.0112899127585, 3542.1324412499093])
 async def test_rounding_does_not_make_the_unhealthy_timer_spin(start: float):
-    """When rounding leaves the elapsed time just below `unhealthy_after`, it should report once and not busy-loop."""
+    """When floating-point rounding makes an outage appear a fraction shorter than `unhealthy_after` as the timer fires,
+    the informer should call `on_unhealthy` once instead of busy-looping.
+    """
     loop, received, clock_reads = asyncio.get_running_loop(), [], count()
 
     def clock() -> float:
@@ -483,8 +493,8 @@ def test_defaults_use_a_list_without_resync_or_metrics():
 
 
 async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
-    """When the informer's tasks have used up the time that they may run before yielding to the event loop, a single
-    event should still reach its handler in the usual number of loop iterations.
+    """When the informer is due to yield to the event loop because it has been running for too long, a lone watch event
+    should still reach its handler without any extra loop iterations.
     """
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()

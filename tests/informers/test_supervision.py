@@ -121,8 +121,8 @@ CRASH_POINTS: dict[str, tuple[str, Callable[..., Any], Callable[[Harness], objec
 
 @pytest.mark.parametrize("part", CRASH_POINTS)
 async def test_crash_of_any_component_stops_the_informer(part: str):
-    """When an internal component crashes, it should raise that error from the block and report it through `stopped()`,
-    `health` and `changes()`.
+    """When any internal component of the informer crashes, `async with informer` should raise that exception.
+    `stopped()`, `health` and `changes()` should report the failure too.
     """
     where, how, then = CRASH_POINTS[part]
     harness, asked = Harness(), None
@@ -213,7 +213,9 @@ async def test_spurious_cancelled_error_of_a_watch_is_retried():
 
 
 async def test_failing_quarantine_reminders_are_reported_and_resume(caplog: pytest.LogCaptureFixture):
-    """When the periodic log reminders of invalid objects crash, it should log that, report `failing` and resume them."""
+    """When the background task that periodically logs still-invalid objects crashes, the informer should log the
+    exception, report its health as `failing`, and resume the periodic logging later.
+    """
     harness = Harness()
     harness.create_invalid()
     caplog.set_level(logging.INFO, logger="informer")
@@ -236,7 +238,9 @@ async def test_failing_quarantine_reminders_are_reported_and_resume(caplog: pyte
 
 
 async def test_cancelled_quarantine_reminders_resume(caplog: pytest.LogCaptureFixture):
-    """When the task that logs reminders of invalid objects is cancelled, it should keep watching and resume them later."""
+    """When other code cancels the background task that periodically logs still-invalid objects, the informer should
+    keep watching, and resume the periodic logging later.
+    """
     harness = Harness()
     harness.create_invalid()
     async with harness.informer:
@@ -253,7 +257,9 @@ async def test_cancelled_quarantine_reminders_resume(caplog: pytest.LogCaptureFi
 
 
 async def test_cancelling_all_tasks_logs_no_reminder_failure(caplog: pytest.LogCaptureFixture):
-    """When all tasks are cancelled, the quarantine's reminder task first, it should log nothing about that task."""
+    """When a program cancels all its tasks at shutdown, starting with the task that periodically logs still-invalid
+    objects, the informer should not log that task as failed.
+    """
     harness = Harness()
 
     async def program() -> None:

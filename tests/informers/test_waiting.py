@@ -65,7 +65,9 @@ async def test_three_permanent_errors_fail_the_wait_early(status: int):
 
 
 async def test_wait_with_a_timeout_tolerates_404():
-    """When lists get 404 and the wait has a timeout, it should keep waiting, because the CRD may still be installed."""
+    """When LIST requests get 404, `wait_for_sync(timeout=600)` should keep waiting, because the CRD may be installed
+    before the timeout.
+    """
     fake = source("a")
     fake.fail_lists(*[ApiError("the server could not find the requested resource", status=404)] * 6)
     async with SharedInformer(fake) as informer:
@@ -101,7 +103,9 @@ async def test_sync_error_names_status_verb_and_resource():
 
 @pytest.mark.parametrize("status", [400, 401, 403, 404, 405, 422])
 async def test_three_permanent_errors_fail_a_wait_without_timeout(status: int):
-    """When a wait has no timeout and three consecutive lists get a permanent 4xx, including 404, it should raise."""
+    """When three consecutive LIST requests get a 400, 401, 403, 404, 405 or 422, `wait_for_sync()` without a timeout
+    should raise SyncError instead of waiting forever.
+    """
     fake = source("a")
     fake.fail_lists(CONNECTION_REFUSED, CONNECTION_REFUSED, *[ApiError("no", status=status)] * 4)
     async with SharedInformer(fake) as informer:
@@ -112,7 +116,9 @@ async def test_three_permanent_errors_fail_a_wait_without_timeout(status: int):
 
 
 async def test_occasional_403_does_not_fail_a_wait_without_timeout():
-    """When 403s are interspersed with connection errors, as from a starting server, it should keep waiting."""
+    """When LIST requests get a mix of connection errors and 403s, as from a starting API server, but never three 403s
+    in a row, `wait_for_sync()` should keep waiting until a LIST succeeds.
+    """
     fake = source("a")
     fake.fail_lists(
         CONNECTION_REFUSED, CONNECTION_REFUSED, CONNECTION_REFUSED, FORBIDDEN, FORBIDDEN, CONNECTION_REFUSED, FORBIDDEN
@@ -162,7 +168,9 @@ async def test_wait_for_version_raises_on_timeout_or_a_malformed_version():
 
 
 async def test_wait_until_returns_even_a_transient_matching_state():
-    """When an object satisfies the predicate, however briefly, it should return the object in that state."""
+    """When an object satisfies the predicate only briefly before its next update, `wait_until` should still return the
+    object in the matching state.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer:
         early = asyncio.create_task(informer.wait_until("default/a", lambda obj: obj is not None, timeout=10))
@@ -181,7 +189,9 @@ async def test_wait_until_returns_even_a_transient_matching_state():
 
 @pytest.mark.parametrize("how", ["watch", "relist", "recreated"])
 async def test_wait_until_detects_deletion_and_replacement(how: str):
-    """When a watch or relist finds the object deleted or recreated, it should return None or the new object."""
+    """When the predicate of `wait_until` waits for an object to disappear or change its UID, the call should return
+    None after a deletion, or the new object after a recreation, even if only a relist reveals the change.
+    """
     fake = source("a", "b")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)

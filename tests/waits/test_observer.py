@@ -59,7 +59,9 @@ async def test_wait_survives_a_dead_connection(seconds, noticed_after) -> None:
 
 
 async def test_outage_at_the_timeout_raises_sync_error() -> None:
-    """When the server is down at the timeout, it should raise SyncError instead of reporting the Job as still running."""
+    """When `wait_for` times out on a Job while the API server is down, it should raise a SyncError that says the Job
+    cannot be read, instead of reporting the Job as still running.
+    """
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=3)
         await server.stop()
@@ -69,7 +71,9 @@ async def test_outage_at_the_timeout_raises_sync_error() -> None:
 
 
 async def test_unresponsive_server_fails_ten_seconds_after_the_timeout() -> None:
-    """When the server never responds, it should give up ten seconds after the timeout."""
+    """When the API server never responds, `wait_for(timeout=20)` should raise SyncError after 30 s: the timeout, plus
+    10 s for one last LIST.
+    """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), faults.NoAnswer(End.STALL), times=None)
         began = now()
@@ -79,7 +83,9 @@ async def test_unresponsive_server_fails_ten_seconds_after_the_timeout() -> None
 
 
 async def test_timeout_shorter_than_a_list_still_checks_once() -> None:
-    """When the timeout is shorter than the server's latency, it should still check the object once."""
+    """When `wait_for` has a timeout of 10 ms and a LIST takes 2 s, it should still check the Job once, and return it if
+    it is complete.
+    """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), faults.Delay(2), times=None)
         set_status(server, COMPLETE)
@@ -98,7 +104,7 @@ async def test_timeout_relists_only_after_an_idle_watch(seconds, lists) -> None:
 
 
 async def test_final_list_is_retried_after_401() -> None:
-    """When the final list at the timeout gets a 401, it should retry that list."""
+    """When `wait_for` checks the object with one last LIST at its timeout and gets a 401, it should retry that LIST."""
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=30)
         server.faults.add(match("list"), faults.Answer(401, {"kind": "Status", "code": 401}))
@@ -120,7 +126,9 @@ def busy(code=429, retry_after=1, message="storage is (re)initializing"):
     ],
 )
 async def test_final_list_honors_retry_after(responses, seconds) -> None:
-    """When the server asks for the final list to be retried, it should retry after each requested delay."""
+    """When `wait_for` checks the object with one last LIST at its timeout and gets a 429 with Retry-After, it should
+    retry after the requested delay.
+    """
     async with serving_a_job() as (server, api):
         set_status(server, COMPLETE)
         for response in responses:
@@ -191,7 +199,9 @@ async def test_forbidden_or_unknown_resource_fails_within_seconds() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("client", ["connect", "own"])
 async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tmp_path, caplog) -> None:
-    """When 200 waits share a client through an outage, it should finish all, block no other request, and log it once."""
+    """When 200 `wait_for` calls share one client and the API server restarts, all of them should succeed, and the
+    outage should be logged only once. Their watches should not block the client's other requests.
+    """
     registry = prometheus_client.CollectorRegistry()
     async with serving_a_job() as (server, own), connect(server.kubeconfig(tmp_path / "config")) as connected:
         api = own if client == "own" else connected

@@ -90,7 +90,9 @@ def test_summary_names_what_blocks_the_object(parts, expected) -> None:
 
 
 def test_summary_omits_the_crash_of_a_recovered_container() -> None:
-    """When a container is Ready again after a crash, it should not mention the crash."""
+    """When a container is Ready again after a crash, the one-line summary of the awaited pod's status should not
+    mention the crash.
+    """
     assert "exited" not in summary(**restarted(ready=True, running={}))
 
 
@@ -99,7 +101,9 @@ def test_summary_omits_the_crash_of_a_recovered_container() -> None:
     [({}, 1, 1, True), ({}, 2, 1, False), ({}, 1, 2, False), ({"podManagementPolicy": "Parallel"}, 1, 1, False)],
 )
 def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, blocked) -> None:
-    """When a pod that is not Ready blocks the update of a StatefulSet, it should say that the pod must be deleted."""
+    """When a pod that is not Ready blocks the rollout of an awaited StatefulSet, the one-line status summary should
+    advise deleting that pod.
+    """
     status = {"replicas": 2, "updatedReplicas": updated, "readyReplicas": ready}
     assert ("delete the broken pod" in summary(kind="StatefulSet", spec=spec, status=status)) == blocked
 
@@ -115,7 +119,7 @@ def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named)
 
 
 def test_summary_of_a_sensitive_resource_omits_the_status() -> None:
-    """When the resource is sensitive, it should quote nothing from the status."""
+    """When the awaited object is sensitive, such as a Secret, its one-line summary should quote no value from `status`."""
     assert "hunter2" not in summary(SECRETS, status={"phase": "hunter2"})
 
 

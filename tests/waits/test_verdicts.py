@@ -67,7 +67,9 @@ async def test_missing_object_raises_not_found(seconds) -> None:
 
 
 async def test_wait_for_creation_defers_the_condition() -> None:
-    """When the caller waits for the creation, it should not call the condition until the object exists."""
+    """When the object does not exist yet, `wait_for(wait_for_creation=True)` should wait for it, and call the condition
+    function only once the object exists.
+    """
     async with serving_a_job() as (server, api):
         waiting = await begin(api, lambda obj: obj.name, "later", wait_for_creation=True, recheck_period=0.1)
         never = await begin(api, name="never", wait_for_creation=True)
@@ -98,7 +100,9 @@ async def test_deleted_job_raises_even_if_it_is_recreated(missed, recreated) -> 
 
 
 async def test_replacement_found_by_the_final_list_raises() -> None:
-    """When only the final list at the timeout shows that the Job was recreated, it should raise WaitError."""
+    """When the watch misses that the awaited Job was deleted and recreated, `wait_for` should detect that with the last
+    LIST at its timeout, and raise WaitError.
+    """
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=30)
         with server.drop_events():
@@ -109,7 +113,9 @@ async def test_replacement_found_by_the_final_list_raises() -> None:
 
 
 async def test_success_just_before_a_deletion_is_not_missed() -> None:
-    """When a Job completes and is deleted while a slow condition runs, it should still see the success."""
+    """When a Job completes and is deleted while a slow condition function is still evaluating an earlier state,
+    `wait_for` should return the completed Job.
+    """
 
     async def slowly(obj):
         await asyncio.sleep(10)
@@ -133,7 +139,7 @@ async def test_state_in_the_delete_event_can_meet_the_condition() -> None:
 
 @pytest.mark.parametrize("seconds", [0, -3])
 async def test_non_positive_timeout_lists_once_without_watching(seconds) -> None:
-    """When the timeout is not positive, it should list once and not watch."""
+    """When `timeout` is zero or negative, `wait_for` should check the object with a single LIST and open no watch."""
     async with serving_a_job() as (server, api):
         with pytest.raises(TimeoutError, match="after 0 s: active=1"):
             await wait_for(api, JOBS, "migrate", conditions.job_succeeded, namespace="shop", timeout=seconds)
@@ -240,7 +246,9 @@ async def test_unreadable_uid_is_not_mistaken_for_a_replacement(for_deletion, ra
 
 
 async def test_dict_as_model_raises_type_error() -> None:
-    """When `model=dict` is passed, the error should say to omit it, and that only informers take `decode=`."""
+    """When `wait_for` gets `model=dict`, it should raise a TypeError that says to omit `model=`, and that a custom
+    `decode=` function is available only on informers.
+    """
     async with serving_a_job() as (_, api):
         with pytest.raises(TypeError, match=r"decode= to an informer.*omit model="):
             await wait_for(api, JOBS, "migrate", bool, model=dict, namespace="shop", timeout=0)

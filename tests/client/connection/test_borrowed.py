@@ -207,8 +207,8 @@ async def test_slow_refresh_is_shared_with_the_next_request(server):
 
 
 async def test_failed_refresh_fails_only_the_current_request(server, caplog):
-    """When the refresh hook raises, it should fail the request without leaking the message, and refresh again next
-    time.
+    """When an official ApiClient's `refresh_api_key_hook` raises, its asyncio adapter `Borrowed` should fail only the
+    current request. The exception's message, which may contain a secret, should appear in no error or log.
     """
     caplog.set_level("DEBUG")
     errors = [KeyError("s3cret")]
@@ -269,7 +269,9 @@ async def test_server_verification_matches_the_official_client(server, authority
 
 @pytest.mark.skipif(not hasattr(kubernetes.client.Configuration(), "ca_cert_data"), reason="added in version 37")
 async def test_ca_cert_data_is_trusted(server, authority):
-    """When the client has its CA certificate in memory, it should trust that CA."""
+    """When an official ApiClient has its CA certificate in `ca_cert_data` instead of a file, its asyncio adapter
+    `Borrowed` should trust that CA.
+    """
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
         assert await ask_borrowed(official_client(front.url, ca_cert_data=authority.root.cert.read_text()))
 
@@ -284,7 +286,9 @@ def home(authority, monkeypatch, path):
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("ca_file", ["~/ca.crt", Path("~/ca.crt")], ids=["str", "Path"])
 async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
-    """When the path of the CA certificate starts with a tilde, it should expand it, as the client does."""
+    """When an official ApiClient has `ssl_ca_cert="~/ca.crt"`, its asyncio adapter `Borrowed` should expand the tilde,
+    as the official client does.
+    """
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
         client = official_client(front.url, ssl_ca_cert=ca_file)
         assert (await ask_official(client), await ask_borrowed(client)) == (True, True)
@@ -293,7 +297,9 @@ async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("setting", ["cert_file", "key_file"])
 async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, authority, setting):
-    """When the path of the client certificate or its key starts with a tilde, it should fail, as the client does."""
+    """When the `cert_file` or `key_file` of an official ApiClient starts with `~`, its asyncio adapter `Borrowed`
+    should raise ConfigError, because the official client does not expand that tilde either.
+    """
     issued = authority.issue("me")
     files = {"ssl_ca_cert": authority.root.cert, "cert_file": issued.cert, "key_file": issued.key}
     async with tls_front(server.url, authority.server_context()) as front:
@@ -306,7 +312,9 @@ async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, auth
 
 
 async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
-    """When the CA file is removed, it should keep the old CA and warn once; when it is replaced, trust the new one."""
+    """When the CA file of an official ApiClient is deleted, its asyncio adapter `Borrowed` should keep the old CA and
+    warn once. Once a new CA is written to that file, the adapter should trust the new CA.
+    """
     other, file = Authority.create(path.with_name("other")), path.with_name("ca.crt")
     file.write_bytes(authority.root.cert.read_bytes())
     async with (
@@ -354,7 +362,9 @@ async def test_proxy_headers_are_sent_with_plain_http_requests(server):
 
 
 async def test_password_in_the_proxy_url_is_not_sent(server):
-    """When the proxy's URL has a password, it should not be sent, because the client does not send it either."""
+    """When the proxy URL of an official ApiClient contains a password, its asyncio adapter `Borrowed` should send no
+    Proxy-Authorization header, because the official client sends none.
+    """
     client = official_client(server.url, proxy=server.url.replace("//", "//me:s3cret@"))
     assert await ask_official(client)
     assert await ask_borrowed(client)
@@ -362,7 +372,9 @@ async def test_password_in_the_proxy_url_is_not_sent(server):
 
 
 async def test_environment_proxy_is_ignored(server, monkeypatch):
-    """When the environment names a proxy that the client does not use, it should not be used."""
+    """When HTTP_PROXY is set but an official ApiClient is configured without a proxy, its asyncio adapter `Borrowed`
+    should connect directly.
+    """
     client = official_client(server.url)
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
     assert await ask_borrowed(client)
@@ -417,8 +429,8 @@ def test_unsupported_settings_are_rejected(message):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 async def test_client_used_for_pod_exec_is_accepted(server):
-    """When an official ApiClient is or was used for a pod exec by `kubernetes.stream`, and its class overrides only
-    `deserialize`, the asyncio adapter `Borrowed` should still accept the client.
+    """When `kubernetes.stream` is using or has used an official ApiClient for a pod exec, the asyncio adapter
+    `Borrowed` should still accept that client, even if it is of a subclass that overrides `deserialize`.
     """
     servers = []
     subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})
@@ -448,8 +460,8 @@ async def test_certificate_load_error_names_the_setting(setting):
 
 
 async def test_invalid_client_argument_is_rejected():
-    """When the argument is not a blocking ApiClient or has no host, it should raise an error that says what is
-    required.
+    """When the asyncio adapter `Borrowed` gets something other than a synchronous `kubernetes` ApiClient, such as a
+    URL, it should raise TypeError. A client without a host should raise ValueError.
     """
     async with open_client("kubernetes_asyncio", NOWHERE) as asynchronous:
         for wrong in (None, NOWHERE, kubernetes.client.CoreV1Api, kubernetes.client.Configuration(), asynchronous):

@@ -75,7 +75,9 @@ async def failure(kubeconfig: Any, **allowed: bool) -> str:
 async def test_client_certificate_is_presented_without_a_file(
     server: FakeApiServer, authority: Authority, home: Path, together: bool
 ) -> None:
-    """When the kubeconfig has a client certificate, it should be presented without any file or leaked descriptor."""
+    """When `connect_from_data` gets a kubeconfig with `client-certificate-data`, it should authenticate with that
+    certificate without writing a file or leaking a file descriptor.
+    """
     issued = authority.issue("tenant")
     user = {"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)}
     if together:
@@ -131,7 +133,7 @@ async def test_unsafe_field_requires_its_own_allow_argument(
 
 @pytest.mark.real_time
 async def test_exec_plugin_runs_only_if_allowed(server: FakeApiServer, home: Path) -> None:
-    """When the kubeconfig has an exec plugin, it should run only if that is allowed."""
+    """When a kubeconfig has an exec plugin, `connect_from_data` should run the plugin only with `allow_exec=True`."""
     plugin = Plugin(home / "plugin", token="s3cret")
     kubeconfig, server.tokens = content({"server": server.url}, **plugin.user), {"s3cret"}
     await failure(kubeconfig)
@@ -176,7 +178,9 @@ async def test_oidc_tokens_are_renewed_in_memory(
 async def test_ambient_credentials_are_never_sent(
     server: FakeApiServer, home: Path, monkeypatch: pytest.MonkeyPatch, user: dict[str, str]
 ) -> None:
-    """When the server responds with 401, it should never be sent a credential that this process has from elsewhere."""
+    """When a client from `connect_from_data` gets a 401, it should not fall back to credentials from ~/.kube/config,
+    ~/.netrc or the default Configuration.
+    """
     write(home / ".kube/config", server.url, me={"token": "ambient"})
     (home / ".netrc").write_text("default login me password ambient")
     default = Configuration(api_key={"BearerToken": "Bearer ambient"})

@@ -77,7 +77,9 @@ async def test_first_definition_wins_when_files_are_merged(monkeypatch: pytest.M
 async def test_pod_falls_back_to_its_service_account(
     pod: Path, monkeypatch: pytest.MonkeyPatch, content: str | None
 ) -> None:
-    """When a pod's KUBECONFIG gives no current context, it should use the service account, unless a file or context is named."""
+    """When `connect()` runs in a pod and KUBECONFIG yields no current context, it should use the pod's service account.
+    If the caller passed a kubeconfig path or a context, it should fail instead.
+    """
     if content is not None:
         (pod / "config").write_text(content)
     monkeypatch.setenv("KUBECONFIG", str(pod / "config"))
@@ -99,8 +101,8 @@ async def test_unnamed_context_is_the_default(tmp_path: Path) -> None:
 
 
 async def test_piped_kubeconfig_serves_every_connection(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When the kubeconfig is a pipe, it should reuse the content for later connections instead of the in-cluster
-    config.
+    """When KUBECONFIG points to a pipe, which can be read only once, a second `connect()` should reuse the content from
+    the first instead of falling back to the in-cluster config.
     """
     reading, writing = os.pipe()
     os.write(writing, write(tmp_path / "config", me={"token": "piped"}).read_bytes())
@@ -114,7 +116,9 @@ async def test_piped_kubeconfig_serves_every_connection(monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize("word", ["2024", "012345678901", "12e3", "1.10", "y"])
 async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> None:
-    """When a string field looks like a YAML number or boolean, it should use the value as written."""
+    """When a kubeconfig has an unquoted token, namespace or name such as `1.10` or `y`, `connect` should read it as
+    that exact string instead of a YAML number or boolean.
+    """
     authority = data(AUTHORITY)
     (tmp_path / "config").write_text(f"""
         kind: config
@@ -133,8 +137,8 @@ async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> 
 async def test_files_that_are_not_kubeconfigs_are_skipped(
     pod: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When KUBECONFIG lists files that are not kubeconfigs, it should skip them, but not fall back to the in-cluster
-    config.
+    """When KUBECONFIG lists a file that is not a kubeconfig, such as a Pod manifest, `connect` should skip that file.
+    If no kubeconfig remains, it should fail instead of using the in-cluster config.
     """
     (pod / "manifest").write_text("kind: Pod")
     monkeypatch.chdir(pod)
@@ -208,7 +212,9 @@ BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
 async def test_invalid_field_is_named_in_the_error(
     tmp_path: Path, part: str, fields: Any, message: str, kind: type[Exception]
 ) -> None:
-    """When a field is invalid, it should name it in an error that is also kubernetes-asyncio's ConfigException."""
+    """When a cluster or user entry in a kubeconfig has an invalid field, `connect` should raise an error that names the
+    entry and the field. The error should be catchable as kubernetes-asyncio's ConfigException.
+    """
     cluster, user = (fields, {}) if part == "cluster" else ({}, fields)
     path = write(tmp_path / "config", {"server": NOWHERE} | cluster, c=user)
     error = pickle.loads(pickle.dumps(await failure(path)))
@@ -268,7 +274,9 @@ async def test_unsafe_kubeconfig_connects_with_a_warning(tmp_path: Path, caplog:
 async def test_no_proxy_is_interpreted_as_in_go(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, host: str, direct: list[str], proxied: list[str]
 ) -> None:
-    """When the environment names a proxy, it should be used unless NO_PROXY, read as Go reads it, covers the server."""
+    """When HTTPS_PROXY is set, `connect` should use the proxy unless NO_PROXY matches the API server by Go's rules for
+    domain suffixes, ports and CIDR ranges.
+    """
     monkeypatch.setenv("HTTPS_PROXY", "localhost:1")
     monkeypatch.setenv("https_proxy", "localhost:2")
     for entry in direct + proxied:

@@ -108,7 +108,9 @@ async def test_storing_tokens_preserves_the_rest_of_the_file(
 @pytest.mark.parametrize(("indent", "by"), [(None, "Zoë"), ("\t", "🙂")])
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
 async def test_json_stays_json(provider: Provider, path: Path, indent: str | None, by: str, token: str | None) -> None:
-    """When the kubeconfig is JSON, it should be the same JSON with the new tokens."""
+    """When renewed OIDC tokens are saved to a kubeconfig in JSON format, the file should remain JSON, with only the
+    tokens changed.
+    """
     content = json.loads(write(path, provider.url, me=provider.user(**{"id-token": token})).read_text()) | {"by": by}
     path.write_text(json.dumps(content, indent=indent))
     await use(path)
@@ -122,8 +124,8 @@ async def test_json_stays_json(provider: Provider, path: Path, indent: str | Non
 async def test_file_is_reserialized_if_it_cannot_be_edited(
     provider: Provider, path: Path, tokens: str, encoding: str
 ) -> None:
-    """When the kubeconfig uses a merge key or UTF-16, it should be rewritten with the new tokens and equal other
-    values.
+    """When renewed OIDC tokens cannot be saved by editing the kubeconfig's text, because the file uses UTF-16 or a YAML
+    merge (`<<:`), the client should rewrite the whole file and preserve all other values.
     """
     path.write_text(f"{HEAD}        {tokens}\n".replace("URL", provider.url), encoding=encoding)
     expected = kube_yaml.load(path.read_bytes())
@@ -133,7 +135,9 @@ async def test_file_is_reserialized_if_it_cannot_be_edited(
 
 
 async def test_tokens_are_stored_atomically(provider: Provider, path: Path) -> None:
-    """When it stores tokens, it should replace the file atomically and preserve the symlink, mode and owner."""
+    """When the client saves renewed OIDC tokens, it should replace the kubeconfig atomically, and preserve the file's
+    mode, its owner and a symlink to it.
+    """
     link = path.with_name("link")
     link.symlink_to(path)
     path.chmod(0o640)
@@ -181,14 +185,16 @@ async def test_read_only_kubeconfig_keeps_tokens_in_memory(
 
 
 async def test_concurrent_clients_share_one_renewal(provider: Provider, path: Path) -> None:
-    """When several clients of one user start concurrently, it should redeem the refresh token once."""
+    """When five clients connect concurrently with a kubeconfig whose OIDC token needs renewal, they should send the
+    refresh token to the issuer only once.
+    """
     await asyncio.gather(*(use(path) for _ in range(5)))
     assert provider.received == ["s3cret-0"]
 
 
 async def test_kubectl_lock_delays_but_does_not_prevent_storing(provider: Provider, path: Path) -> None:
-    """When kubectl holds the lock file, it should wait, keep kubectl's change, and store the token even if the lock is
-    stale.
+    """When kubectl's lock file `config.lock` exists, the client should wait before saving renewed OIDC tokens, and
+    preserve edits made in the meantime. If the lock is never released, it should save the tokens anyway.
     """
     lock = path.with_name("config.lock")
     lock.touch()
@@ -202,7 +208,9 @@ async def test_kubectl_lock_delays_but_does_not_prevent_storing(provider: Provid
 
 
 async def test_tokens_of_another_subject_are_left_alone(provider: Provider, path: Path) -> None:
-    """When the user entry now holds another subject's tokens, it should neither use nor overwrite them."""
+    """When someone else's OIDC tokens (another `sub` claim) are written to the kubeconfig's user entry, a running
+    client should neither use those tokens nor overwrite them with its own.
+    """
     provider.lifetime = 5
     async with connect(path) as api:
         theirs = provider.user(**{"id-token": jwt(sub="admin", exp=1), "refresh-token": "theirs"})
@@ -215,8 +223,8 @@ async def test_tokens_of_another_subject_are_left_alone(provider: Provider, path
 async def test_tokens_are_stored_once_the_file_is_complete(
     provider: Provider, path: Path, meanwhile: str | None
 ) -> None:
-    """When the kubeconfig is missing or incomplete during a renewal, it should store the tokens later without renewing
-    again.
+    """When the kubeconfig is missing or half written while the client renews its OIDC tokens, the client should save
+    those tokens once the file is back, without another renewal.
     """
     provider.lifetime = 5
     async with connect(path) as api:
@@ -248,14 +256,18 @@ async def test_restored_kubeconfig_does_not_reuse_a_refresh_token(
 
 
 async def test_refresh_token_is_stored_without_an_id_token(provider: Provider, path: Path) -> None:
-    """When the issuer takes the refresh token and sends no ID token, the new refresh token should still be stored."""
+    """When the OIDC issuer responds to a renewal with a new refresh token but no ID token, `connect` should fail but
+    still save the new refresh token in the kubeconfig.
+    """
     provider.habits = frozenset({"no ID token"})
     assert "sent no id_token" in str(await failure(path))
     assert stored(path)["refresh-token"] == provider.refresh_token != "s3cret-0"
 
 
 async def test_unresponsive_issuer_does_not_block_a_valid_token(provider: Provider, path: Path) -> None:
-    """When the issuer hangs, it should not delay requests that have a valid token, and fail a new client after 60 s."""
+    """When the OIDC issuer does not respond, a client whose ID token is still valid should keep sending API requests. A
+    `connect` call that needs a new token should fail after 60 s.
+    """
     provider.lifetime = 100
     async with connect(path) as api:
         provider.silent = True
@@ -300,7 +312,9 @@ async def test_cancelled_connect_waits_briefly_for_the_new_token(
 async def test_issuer_is_reached_through_the_environment_proxy(
     provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the environment names a proxy, the issuer should be asked through it; an error should not show its password."""
+    """When HTTPS_PROXY is set, the client should reach the OIDC issuer through that proxy. If the proxy rejects the
+    request, the error should not contain the proxy password.
+    """
     heads: list[bytes] = []
     write(path, provider.url, me=provider.user(**{"idp-issuer-url": "https://issuer.test/realm"}))
     async with proxy_to(int(provider.url.rpartition(":")[2]), heads) as proxy:
@@ -344,7 +358,9 @@ async def test_a_failed_early_renewal_is_retried_after_a_delay(provider: Provide
 
 
 async def test_clients_of_a_kubeconfig_in_memory_share_one_renewal(provider: Provider, path: Path) -> None:
-    """When several clients open together from one kubeconfig in memory, it should redeem the refresh token once."""
+    """When three concurrent `connect_from_data` calls get the same kubeconfig content, they should send its OIDC
+    refresh token to the issuer only once.
+    """
 
     async def use_content() -> None:
         async with connect_from_data(path.read_bytes(), allow_auth_provider=True) as api:
@@ -355,7 +371,9 @@ async def test_clients_of_a_kubeconfig_in_memory_share_one_renewal(provider: Pro
 
 
 async def test_notes_after_a_separator_survive_a_renewal(provider: Provider, path: Path) -> None:
-    """When the kubeconfig has notes after `---`, it should store the new tokens and keep the notes."""
+    """When a kubeconfig has free text after a YAML `---` separator, saving renewed OIDC tokens should preserve that
+    text.
+    """
     notes = "---\n@team: todo: rotate\n"
     path.write_bytes(f"{HEAD}        refresh-token: s3cret-0\n{notes}".replace("URL", provider.url).encode())
     await use(path)

@@ -76,7 +76,9 @@ async def test_changed_token_file_is_reloaded(server, path):
 
 @pytest.mark.parametrize("kind", SENDERS)
 async def test_rotated_client_certificate_is_used_once_its_key_matches(server, path, authority, kind):
-    """When the client certificate and then its key are rotated, it should switch once they match and keep watches open."""
+    """When the client certificate file is rotated before its private key file, the HTTP clients `open_sender()` and
+    `Borrowed()` should keep using the old pair until the new key is written. Open watches should survive the switch.
+    """
     old, new = authority.issue("old"), authority.issue("new")
     async with tls_front(server.url, authority.server_context()) as front:
         if kind == "sender":

@@ -155,7 +155,9 @@ async def test_both_clients_report_the_same_errors(
 
 
 async def test_a_watch_outlives_the_clients_own_limit(server: FakeApiServer, api: Any) -> None:
-    """When a watch is silent for longer than the official client's default limit of five minutes, it should go on."""
+    """When a watch is idle for longer than the official Python client's default request timeout of five minutes, it
+    should stay open and deliver the next event.
+    """
     async with ApiListerWatcher(api, WIDGETS).watch(WatchOptions(resource_version="0", timeout=600)) as events:
         asyncio.get_running_loop().call_later(550, lambda: server.create(WIDGETS, {"metadata": {"name": "late"}}))
         found = [event async for event in events if isinstance(getattr(event, "object", None), KubeObject)]
@@ -186,7 +188,9 @@ async def test_exhausted_client_retries_raise_the_429(client: str, server: FakeA
 
 
 async def test_a_post_is_sent_once(client: str, server: FakeApiServer) -> None:
-    """When the client is configured to retry and the server fails, a POST should be sent once all the same."""
+    """When a POST gets a 503, `send()` should not repeat the request, even if the ApiClient is configured with
+    `retries=3`.
+    """
     server.faults.add(match(), faults.Answer(503, "busy"), times=None)
     async with open_client(client, server.url, retries=3) as api:
         body: dict[str, Any] = {"metadata": {"name": "a"}}
@@ -221,20 +225,24 @@ async def test_api_object_is_accepted_as_a_client(client: str, server: FakeApiSe
 
 @pytest.mark.parametrize("make", [lambda _: None, lambda _: "https://host", type, lambda api: api.configuration])
 async def test_non_client_argument_is_rejected(client: str, api: Any, make: Any) -> None:
-    """When the argument is not an ApiClient, it should raise a TypeError that names the required type."""
+    """When InformerFactory or ApiListerWatcher gets None, a URL or a Configuration as its client, it should raise a
+    TypeError that asks for an ApiClient.
+    """
     for take in (InformerFactory, lambda api: ApiListerWatcher(api, WIDGETS)):
         with pytest.raises(TypeError, match="must be an ApiClient of kubernetes_asyncio"):
             take(make(api))
 
 
 async def test_client_class_is_rejected(client: str, api: Any) -> None:
-    """When the class of a client is passed, it should ask for an instance."""
+    """When InformerFactory gets the ApiClient class itself, it should raise a TypeError that says to pass an instance."""
     with pytest.raises(TypeError, match=r"not the class \w+; pass an instance"):
         InformerFactory(type(api))
 
 
 def test_exception_without_a_status_is_not_a_server_response(client: str) -> None:
-    """When an exception has no HTTP status, it should not be treated as a response from the server."""
+    """When an exception has no HTTP status, such as a ValueError, `refusal()`, which extracts the server's error
+    response from an exception, should return None.
+    """
     assert refusal(ValueError("x")) is None
     assert refusal(ApiError("no connection")) is None
 

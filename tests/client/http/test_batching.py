@@ -48,7 +48,9 @@ async def test_a_quiet_stream_is_read_at_once(pauses: list[float]) -> None:
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_a_busy_stream_is_read_in_batches() -> None:
-    """When events arrive rapidly, it should batch them for at most 20 ms, and stop batching once the stream is quiet."""
+    """When watch events arrive 1 ms apart, the watch should deliver them in batches, delaying no event by more than 20
+    ms. An event that follows a pause should be delivered at once.
+    """
     *busy, single = await delays([*[0.001] * 100, 0.1])
     assert sum(delay > 0 for delay in busy) > 80
     assert max(busy) <= 0.02
@@ -74,8 +76,9 @@ async def test_the_time_for_a_batch_counts_as_delay() -> None:
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
-    """When a large LIST response arrives in small chunks, `Body.read()` should return several chunks per wakeup. The
-    last chunk should be delayed, by at most 20 ms, only if the response is shorter than its expected size.
+    """When a large LIST response arrives in small chunks, `Body.read()` should wake up once per batch of chunks instead
+    of once per chunk. The end of the response should be read at once, or within 20 ms if the response is smaller than
+    predicted.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))

@@ -68,7 +68,9 @@ BLOCKING = {
     ],
 )
 async def test_blocking_client_is_rejected_before_any_request(kind, call, advice):
-    """When an asyncio entry point gets a blocking client, it should send nothing and name what to use instead."""
+    """When an async function such as `eviction.drain` gets the synchronous `kubernetes` client, it should raise a
+    TypeError that names the alternatives, such as `kubernetes.aio` and `eviction.blocking.drain`.
+    """
     with pytest.raises(TypeError, match=f"blocks the event loop; use kubernetes.aio.*{advice}"):
         await call(BLOCKING[kind]())
 

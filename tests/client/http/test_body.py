@@ -116,8 +116,8 @@ def test_rest_returns_the_line_and_the_remaining_body(
 
 
 async def test_rest_is_bounded() -> None:
-    """When a watch response is a huge HTML page or an interrupted Status, the line reader's `rest()` should return what
-    has arrived, up to `ERROR_BYTES`, without raising.
+    """When a watch gets a huge HTML page or a truncated Status instead of events, `rest()`, which reads the remaining
+    body for the error message, should return at most `ERROR_BYTES` bytes and not raise.
     """
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
@@ -157,7 +157,9 @@ async def test_long_line_is_scanned_in_linear_time() -> None:
     ids=["growing", "in one chunk", "after another line", "between lines"],
 )
 async def test_oversized_line_raises_item_too_large(chunks: list[bytes], named: str) -> None:
-    """When a line exceeds the limit, it should raise ItemTooLargeError, with the object's name if it is known."""
+    """When a line of a watch response exceeds `max_object_bytes`, the line reader should raise ItemTooLargeError, with
+    the object's name if the line contains it.
+    """
     response = Response(*chunks)
     with pytest.raises(ItemTooLargeError, match="a line of more than 2000 bytes.*raise max_object_bytes") as caught:
         async for line in each(lines_of(response, 2000)):
@@ -167,7 +169,9 @@ async def test_oversized_line_raises_item_too_large(chunks: list[bytes], named: 
 
 
 async def test_endless_line_uses_bounded_memory() -> None:
-    """When a line never ends, memory should stay near the limit."""
+    """When a watch response sends data forever without a newline, the line reader should raise ItemTooLargeError at its
+    8 MiB limit, having used less than 20 MiB of memory.
+    """
     chunk = b"x" * 65536
 
     class Endless:
@@ -187,7 +191,7 @@ async def test_endless_line_uses_bounded_memory() -> None:
 
 
 async def test_line_exactly_at_the_limit_is_delivered() -> None:
-    """When a line is exactly as large as the limit, it should be delivered."""
+    """When a line of a watch response is exactly `max_object_bytes` long, the line reader should deliver it."""
     assert [len(x) async for x in each(lines_of(Response(b"x" * 1999, b"x\n", b"y" * 2000), 2000))] == [2000]
 
 
@@ -195,7 +199,9 @@ async def test_line_exactly_at_the_limit_is_delivered() -> None:
 
 
 async def test_timeout_counts_only_time_spent_waiting() -> None:
-    """When the reader is slow, it should count only the total time spent waiting for the server towards the timeout."""
+    """When the caller pauses for 100 s between calls of `Body.read()`, the pause should not count towards the
+    response's 10 s timeout. Only the total time spent waiting for the server should count.
+    """
     script = faults.Script(b"a", faults.Wait(104), b"b", faults.Wait(4), b"c", faults.Wait(4), b"d")
     server = FakeApiServer([WIDGETS])
     server.faults.add(match("list"), script)
@@ -279,7 +285,7 @@ async def test_slow_reader_gets_every_byte_after_the_connection_closes(
 
 
 async def test_read_ahead_is_bounded() -> None:
-    """When the reader of a list is busy, it should buffer only part of the response."""
+    """When the caller is not reading a large LIST response, `Body` should buffer only part of the response in memory."""
     async with answer(text := rows(6_000), "chunks", "identity") as response:
         Body(response, WHAT, seconds=10, since=0)
         await asyncio.sleep(1)
@@ -287,7 +293,9 @@ async def test_read_ahead_is_bounded() -> None:
 
 
 async def test_watch_resumes_after_its_buffer_was_full() -> None:
-    """When a full buffer has paused reading, it should resume and deliver every event."""
+    """When a watch has stopped reading from its socket because the buffer is full, it should resume once the consumer
+    catches up, and deliver every line.
+    """
     async with answer(text := rows(6_000), "chunks", "identity") as response:
         lines = lines_of(response)
         await asyncio.sleep(1)

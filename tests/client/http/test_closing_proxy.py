@@ -116,7 +116,9 @@ async def test_every_page_arrives(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """When the proxy sends a page and closes the connection while the reader is busy, it should deliver every item."""
+    """When a proxy closes the connection right after sending a LIST response of several megabytes, ApiListerWatcher
+    should still return every item.
+    """
     isolate(monkeypatch, tmp_path)
     with proxy(tls, megabytes, compresses=compresses, announced=announced) as url:
         kubeconfig = write(tmp_path / "config", {"server": url, "insecure-skip-tls-verify": True})
@@ -128,8 +130,8 @@ async def test_every_page_arrives(
 async def test_large_page_lost_to_an_unannounced_close_succeeds_on_retry(
     tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a page exceeds the read-ahead buffer and the proxy closes without notice, it should succeed on the second
-    attempt.
+    """When a 20 MB LIST response is lost because a proxy closed the connection, without `Connection: close`, before the
+    client had read it, the next `list()` call should return every item.
     """
     read, barrier = Body.read, threading.Barrier(2, timeout=60)
 

@@ -132,7 +132,9 @@ async def test_unchanged_token_raises_the_401_and_logs_advice(
 async def test_token_of_another_subject_is_not_adopted(
     client: str, server: FakeApiServer, home: Home, refused: str, offered: str, accepted: bool
 ) -> None:
-    """When the default kubeconfig's token has a different subject than the rejected token, it should not be used."""
+    """When a JWT for `robot` gets a 401 and the default kubeconfig supplies a token for another subject, such as
+    `admin`, ApiListerWatcher should not switch to that token.
+    """
     home.token.write_text(offered)
     server.tokens = {offered}
     async with open_client(client, server.url, token=refused) as api:
@@ -199,7 +201,9 @@ async def test_factory_on_unauthorized_replaces_the_kubeconfig_refresh(
 async def test_api_key_prefix_is_not_doubled(
     client: str, server: FakeApiServer, home: Home, in_kubeconfig: str
 ) -> None:
-    """When a client that uses `api_key_prefix` gets a 401, it should send the kubeconfig's token with one prefix."""
+    """When a client with the `api_key_prefix` "Bearer" reloads its token from the kubeconfig after a 401, it should
+    send `Bearer <token>`, not `Bearer Bearer <token>`.
+    """
     home.write(robot={"token": in_kubeconfig})
     server.tokens = {"another"}
     settings = {"api_key": {"BearerToken": "t-1"}, "api_key_prefix": {"BearerToken": "Bearer"}}

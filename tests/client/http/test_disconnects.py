@@ -31,8 +31,8 @@ def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.usefixtures("_any_aiohttp")
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_watch_resumes_after_the_session_is_replaced(package: str) -> None:
-    """When the caller replaces and closes the client's session, it should resume the watch within seconds, without a
-    relist.
+    """When the caller replaces an ApiClient's `rest_client` and closes the old aiohttp session, the informer should
+    resume its watch within 5 s, without a relist.
     """
     async with FakeApiServer([WIDGETS]) as server, open_client(package, server.url) as api:
         async with InformerFactory(api) as factory:

@@ -36,7 +36,9 @@ LEASES = Resource.parse("leases.v1.coordination.k8s.io")
 async def test_watches_do_not_exhaust_the_connection_pool(
     package: str, size: int, count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When watches outnumber the pool's connections, it should open them all, still send writes and leak no connection."""
+    """When an informer needs more watches than the client's `connection_pool_maxsize`, all watches should open, and
+    writes through that client should still succeed. No connection should be leaked.
+    """
     isolate(monkeypatch, tmp_path)
     namespaces = [f"n{number}" for number in range(count)]
     async with FakeApiServer([WIDGETS]) as server:
@@ -97,7 +99,9 @@ async def test_custom_session_applies_to_every_request(
     Version(aiohttp.__version__) < Version("3.10.11"), reason="this aiohttp lets no request pass one that waits"
 )
 async def test_lease_renewal_bypasses_a_full_pool() -> None:
-    """When the caller's connection pool is full, it should renew the Lease on time while other requests stay queued."""
+    """When the caller's own requests fill the client's connection pool, LeaderElector should still renew its Lease on
+    time instead of queueing behind them.
+    """
     async with FakeApiServer([WIDGETS, LEASES]) as server, server.api_client() as api:
         await api.rest_client.close()
         session = api.rest_client.pool_manager = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=2))
@@ -146,6 +150,6 @@ async def test_fixed_pool_reserves_room_for_writes(caplog: pytest.LogCaptureFixt
 
 
 def test_emfile_error_names_the_ulimit() -> None:
-    """When the process may open no more files, the error should name the limit."""
+    """When a request fails with EMFILE ("Too many open files"), the ApiError should advise raising `ulimit -n`."""
     with pytest.raises(ApiError, match="raise `ulimit -n`"), transport.errors_as_api_error("watch pods", 1):
         raise OSError(errno.EMFILE, "Too many open files")

@@ -13,7 +13,9 @@ WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
 
 
 async def test_repeated_warning_is_logged_once_per_resource(caplog):
-    """When responses repeat a warning, it should be logged once per resource, with sensitive content redacted."""
+    """When the API server repeats a Warning header such as "v1 is deprecated", the client should log it once per
+    resource. For a sensitive resource, a warning that may quote a value should be redacted.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for verb, header in (
             ("list", '299 - "v1 is deprecated", 110 proxy "stale"'),

@@ -61,7 +61,9 @@ async def test_401_is_retried_only_once(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize(("status", "text"), [(409, "409: GET"), (200, "ConnectionError")])
 async def test_truncated_response_raises_api_error(status: int, text: str) -> None:
-    """When a response is truncated, it should raise its error status, or a connection error if the status was 200."""
+    """When the connection drops in the middle of a response body, `request()` should raise ApiError. The error should
+    report the HTTP status for a 409, and a connection error for a 200.
+    """
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
         server.faults.add(match(), faults.Script(b'{"kind":"', End.DROP, status=status))
         with pytest.raises(ApiError, match=text):

@@ -110,14 +110,18 @@ def test_longest_retry_after_wins(headers: Mapping[str, str], in_body: int | Non
 
 
 def test_huge_retry_after_is_parsed() -> None:
-    """When Retry-After has thousands of digits, it should be a number and not an error."""
+    """When a 429 has a Retry-After header of 10,000 digits, `status_error` should parse it as a very long delay instead
+    of raising.
+    """
     error = transport.status_error(WHAT, 429, b"", {"Retry-After": "9" * 10_000})
     assert error.retry_after is not None
     assert error.retry_after > 1e6
 
 
 def test_status_causes_are_preserved() -> None:
-    """When a Status has causes, they should be passed on."""
+    """When an error Status lists a cause such as `ResourceVersionTooLarge` in `details.causes`, the resulting ApiError
+    should expose that cause.
+    """
     cause = {"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}
     body = json.dumps(STATUS | {"reason": "Timeout", "details": {"causes": [cause]}}).encode()
     assert transport.status_error(WHAT, 504, body, {}).version_too_large
@@ -136,7 +140,9 @@ def rejected_patch(value):
 
 @pytest.mark.parametrize("size", [1, 5000])
 def test_rejected_patch_message_keeps_its_reason(size):
-    """When the server quotes a patched object of any size, the message should still end with the reason."""
+    """When the server's 422 for a PATCH quotes the whole object before saying what is wrong, the ApiError's message
+    should stay short but keep that explanation at its end.
+    """
     text = str(transport.status_error(WHAT, 422, rejected_patch('": ' * size), {}))
     assert text.endswith(f": {WRONG_TYPE}")
     assert text.count(WRONG_TYPE) == 1
@@ -145,7 +151,9 @@ def test_rejected_patch_message_keeps_its_reason(size):
 
 @pytest.mark.parametrize("size", [1, 500])
 def test_rejected_secret_patch_leaks_no_values(size):
-    """When the server quotes a patched Secret, no attribute of the error should hold its values."""
+    """When the server's 422 for a PATCH quotes the content of a Secret, no attribute of the ApiError should contain the
+    Secret's values.
+    """
     error = transport.status_error(WHAT, 422, rejected_patch("hunter2" * size), {}, sensitive=True)
     assert "hunter2" not in repr(vars(error))
     assert [(cause["reason"], cause["field"]) for cause in error.causes] == [("FieldValueInvalid", "patch")]
@@ -182,7 +190,9 @@ async def test_successful_get_reuses_its_connection(server: FakeApiServer) -> No
 
 @pytest.mark.parametrize("size", [0, 10, 100_000])
 async def test_error_body_does_not_affect_the_next_request(server: FakeApiServer, size: int) -> None:
-    """When an error response has a body of any size, it should raise ApiError and not reuse a partly read connection."""
+    """When a request gets a 503 with a body of 0 to 100,000 bytes, it should raise ApiError, and the client's next
+    request should succeed.
+    """
     server.faults.add(match("list"), faults.Answer(503, "x" * size, content_type="text/plain"))
     async with server.api_client() as api:
         with pytest.raises(ApiError, match="503 ServiceUnavailable: list widgets"):
@@ -192,7 +202,9 @@ async def test_error_body_does_not_affect_the_next_request(server: FakeApiServer
 
 
 async def test_stalled_error_body_still_reports_the_status(server: FakeApiServer) -> None:
-    """When the body of an error response stalls, it should raise the status after 5 s."""
+    """When the server sends the headers of a 429 but never finishes the body, the request should fail after 5 s with an
+    ApiError that has the status and the Retry-After delay.
+    """
     server.faults.add(match("list"), faults.Script(b"slow", End.STALL, status=429, headers={"Retry-After": "7"}))
     begin = asyncio.get_running_loop().time()
     async with server.api_client() as api:
@@ -271,7 +283,9 @@ async def test_keepalive_idle_time_is_set_on_macos(server: FakeApiServer, monkey
 
 
 async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None:
-    """When a stream outlives its deadline, it should raise a timeout to the reader and close the connection."""
+    """When a watch is still open after the time limit given to `transport.deadline`, reading from it should raise a
+    timeout ApiError, and the connection should be closed.
+    """
     server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))
     async with (
         server.api_client() as api,
@@ -289,7 +303,9 @@ async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None
 
 
 async def test_deadline_is_cancelled_when_the_stream_ends(server: FakeApiServer) -> None:
-    """When a stream ends before its deadline, it should not affect later requests."""
+    """When a watch ends before the time limit given to `transport.deadline`, the timer for that limit should not break
+    the client's later requests.
+    """
     server.faults.add(match("watch"), faults.Script(b"one\n", faults.Wait(100)))
     async with server.api_client() as api:
         async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
@@ -300,7 +316,9 @@ async def test_deadline_is_cancelled_when_the_stream_ends(server: FakeApiServer)
 
 
 async def test_unread_response_is_discarded(server: FakeApiServer) -> None:
-    """When a fully received response is left unread, it should not stay buffered with the idle connection."""
+    """When the caller exits `transport.get` without reading a fully received body, the body should be discarded instead
+    of staying in memory with the pooled connection.
+    """
     async with server.api_client() as api:
         async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
             await response.content.wait_eof()
