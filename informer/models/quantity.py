@@ -31,7 +31,7 @@ class Quantity(Decimal):
 
     Quantities compare by value: `Quantity("1Gi") == Quantity("1024Mi") == 2**30`. Arithmetic returns a `Quantity`, and
     `str()` returns the canonical form that the API server would store. As in Kubernetes, a value with more than nine
-    decimal places is rounded away from zero to a multiple of `1n`.
+    decimal places is rounded away from zero to a multiple of `1n`. `**`, `divmod` and `round` return plain numbers.
 
     Args:
         value: A string such as `500m`, or a number.
@@ -169,7 +169,7 @@ class Quantity(Decimal):
 
 
 def _number(value: float | Decimal) -> Decimal:
-    return Decimal(repr(value) if isinstance(value, float) else value)  # 0.1 means 100m, not the nearest float
+    return Decimal(repr(float(value)) if isinstance(value, float) else value)  # 0.1 means 100m, not the nearest float
 
 
 def _operator(operation: Callable[..., Decimal], *, reflected: bool = False) -> Callable[..., object]:

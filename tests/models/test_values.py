@@ -171,3 +171,13 @@ def test_quantity_is_ordered_against_a_float_as_printed(millis: int) -> None:
     assert number <= quantity <= number
     assert [quantity < number, quantity > number] == [False, False]
     assert number - 0.001 < quantity < float("inf")
+
+
+def test_quantity_accepts_a_float_subclass():
+    """When a float has its own `repr`, as NumPy's floats do, `Quantity` should still read its value."""
+
+    class Float64(float):
+        def __repr__(self):
+            return f"np.float64({float(self)})"
+
+    assert str(Quantity(Float64(0.1))) == "100m"
