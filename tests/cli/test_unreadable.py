@@ -58,7 +58,9 @@ def named(output: str) -> list[str]:
 async def test_objects_that_break_the_list_are_all_named(
     cli: Cli, server: FakeApiServer, message: str, count: int, bad: int
 ) -> None:
-    """When the server cannot convert or decrypt some objects, it should name exactly those, with few requests for each."""
+    """When a LIST fails because the API server cannot convert or decrypt some stored objects, `scan` should identify
+    exactly those objects, with at most about 30 read requests per object.
+    """
     keys = sorted(random.Random(count).sample(fill(server, count), bad))
     choke_on(server, keys, message)
     outcome = await cli("scan", str(NODEPOOLS), "-A", "-o", "json")
@@ -105,7 +107,9 @@ async def test_search_limit_gives_a_partial_result_with_a_note(
 
 
 async def test_repeated_storage_read_error_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
-    """When every list returns a StorageReadError with the same keys, it should print those objects and stop."""
+    """When every LIST fails with a StorageReadError that names the same etcd keys, `scan` should print the objects
+    behind those keys and stop retrying.
+    """
     causes = [{"field": f"/registry/minions/{name}"} for name in ("one", "two\x1b[2J")]
     server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", "failed", causes=causes), times=None)
     outcome = await cli("scan", str(NODES))
@@ -115,7 +119,9 @@ async def test_repeated_storage_read_error_ends_the_search(cli: Cli, server: Fak
 
 
 async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
-    """When it lacks the RBAC permission to get objects, it should report the 403 and list no object as invalid."""
+    """When `scan` is looking for the object that makes a LIST fail and RBAC forbids `get`, it should report the 403 and
+    list no object as invalid.
+    """
     server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
     choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)
     assert "the search ended at 403" in (await cli("scan", str(NODEPOOLS), "-A")).error

@@ -79,7 +79,9 @@ def url_of(front: Balancer) -> str:
 @pytest.mark.ticking_too
 @pytest.mark.parametrize("watch_timeout", [10, 300])
 async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, watch_timeout: float) -> None:
-    """When a healthy server sends no events or bookmarks, it should stay `live` and not relist."""
+    """When a healthy server sends no events or bookmarks, the informer should keep reporting its health as `live` and
+    not relist.
+    """
     reports: list[object] = []
     options = InformerOptions(
         watch_timeout=watch_timeout, on_unhealthy=reports.append, unhealthy_after=2 * watch_timeout
@@ -95,8 +97,8 @@ async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, wat
 async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, watch_timeout: float, is_cut: bool
 ) -> None:
-    """When a proxy drops watches after 30 s, it should warn and relist only if `watch_timeout` lets them last that
-    long.
+    """When a proxy drops every watch after 30 s, an informer with `watch_timeout=14` should be unaffected. With
+    `watch_timeout=300`, the informer should log a warning and relist.
     """
 
     async def cut(exchange: Exchange, proceed: Proceed) -> None:
@@ -137,8 +139,8 @@ async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer)
 async def test_reopening_idle_watches_adds_no_relists_under_compaction(
     server: FakeApiServer, compaction: int, first_bookmarks: float | None
 ) -> None:
-    """When a server compacts its history and sends no bookmarks, it should not relist each time it reopens an idle
-    watch.
+    """When a server compacts its history and sends no bookmarks, an informer that reopens idle watches to detect dead
+    connections should relist hardly more often than an informer that leaves them open.
     """
     server.add_resource(CLUSTERS)
     server.watch_rules.bookmark_period = first_bookmarks
@@ -180,7 +182,9 @@ async def test_dead_connection_is_replaced_within_75_seconds(
 
 
 async def test_version_that_expired_on_a_dead_connection_relists_at_once(server: FakeApiServer) -> None:
-    """When the resourceVersion expires while the connection is dead, it should relist without backoff each time."""
+    """When a watch's connection dies silently and its resourceVersion is compacted in the meantime, the informer should
+    relist without backoff after reconnecting, even if this happens three times in a row.
+    """
     server.watch_rules.bookmark_period = 60
     async with synced_informer(server.url) as informer:
         await asyncio.sleep(60)
@@ -193,7 +197,9 @@ async def test_version_that_expired_on_a_dead_connection_relists_at_once(server:
 
 
 async def test_dead_connection_is_still_detected_after_a_hung_reconnect(server: FakeApiServer) -> None:
-    """When a reconnect hangs beyond the watch's timeout, it should still replace the next dead connection in 75 s."""
+    """When an attempt to replace a silently dead watch connection hangs, the informer should recover, and still detect
+    the next dead connection within 75 s.
+    """
     async with synced_informer(server.url, options=InformerOptions(watch_timeout=80)) as informer:
         server.faults.add(match("watch"), faults.NoAnswer())
         server.end_watches(end=End.STALL)
@@ -214,7 +220,9 @@ async def test_reconnects_of_many_dead_watches_are_spread_out(server: FakeApiSer
 
 
 async def test_buffering_proxy_delays_events_without_causing_a_relist(server: FakeApiServer) -> None:
-    """When a proxy buffers a watch until it ends, it should receive the changes by then, without a relist."""
+    """When a proxy holds back all events of a watch until the watch times out, the informer should receive the events
+    at that point, without a relist.
+    """
 
     async def hold_back(exchange: Exchange, proceed: Proceed) -> None:
         end, held = now() + int(exchange.request.query["timeoutSeconds"]), bytearray()
@@ -242,7 +250,9 @@ async def test_buffering_proxy_delays_events_without_causing_a_relist(server: Fa
 @pytest.mark.ticking_too
 @pytest.mark.parametrize("cure", ["list", "watch"])
 async def test_watch_that_opens_and_breaks_does_not_count_as_live(server: FakeApiServer, cure: str) -> None:
-    """When watches open and then break, and relists fail, it should not report `live` until a watch or a list works."""
+    """When every watch is reset before it delivers an event and relists fail too, the informer should not report its
+    health as `live` until its cache has caught up.
+    """
     server.watch_rules.bookmark_period = 60
     async with synced_informer(server.url) as informer:
         await asyncio.sleep(70)
@@ -269,7 +279,9 @@ async def test_watch_that_opens_and_breaks_does_not_count_as_live(server: FakeAp
 async def test_watch_moves_away_from_a_stale_api_server(
     server: FakeApiServer, package: str, watch_timeout: float
 ) -> None:
-    """When one of two API servers is stale but still serves watches, it should reach the other with the next watch."""
+    """When a load balancer routes a watch to an API server whose data has stopped updating, the informer should open
+    its next watch on a new connection, and so reach the healthy server within 75 s.
+    """
     async with FakeApiServer([WIDGETS], bookmark_period=None) as frozen:
         create(frozen, "first")
         async with (
@@ -286,8 +298,8 @@ async def test_watch_moves_away_from_a_stale_api_server(
 async def test_server_without_an_optional_kind_causes_no_deletions(
     server: FakeApiServer, initial_list: Any, relist: bool
 ) -> None:
-    """When a load balancer spends minutes routing to an API server that does not serve the kind of an `optional=True`
-    informer, the informer should keep its cached objects and call no delete handler.
+    """When an informer has `optional=True` (its CRD may be absent) and a load balancer routes it for minutes to an API
+    server that lacks the resource, it should keep its cached objects and call no delete handler.
     """
     deleted: list[KubeObject] = []
     async with (

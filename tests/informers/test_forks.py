@@ -47,7 +47,9 @@ asyncio.run(main())
 
 
 def test_informer_is_live_once_the_child_resumes_the_loop():
-    """When a daemon forks while its loop is paused, it should report `live` once the child runs that loop."""
+    """When a process forks while its event loop is not running, as a daemon does, the informer in the child should
+    report its health as `stopped`, and as `live` once the child runs that loop.
+    """
     source = """
 async def work():
     fake.create("b")
