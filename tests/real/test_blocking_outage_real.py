@@ -64,8 +64,8 @@ async def create(cluster, namespace, name):
 
 
 async def test_calls_made_during_an_outage_finish_after_the_restart(server, cluster, delays):
-    """When the API server restarts, a blocking informer should wait at most `max_backoff` between retries, and calls
-    made on it during the outage should finish after the restart.
+    """When methods such as `relist` are called on a blocking (synchronous) informer while the API server is down, they
+    should finish after the restart. Retries should be at most `max_backoff` apart.
     """
     first, second = await cluster.namespace(), await cluster.namespace()
     await create(cluster, first, "bad")

@@ -29,7 +29,9 @@ async def pool(core):
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_blocking_handler_sees_the_pods_that_a_drain_evicts(pool, kind):
-    """When a blocking drain evicts pods that a PDB covers, a blocking handler should receive each deletion."""
+    """When the synchronous `eviction.blocking.drain` evicts pods that a PDB covers, a synchronous informer on the same
+    client should call its delete handler for each pod.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("web", 2)
     placed = await pool.pods(node)
@@ -70,8 +72,8 @@ async def test_forbidden_list_raises_without_a_timeout(core, kind):
 
 
 async def test_ctrl_c_during_a_drain_uncordons_and_stops_evicting(pool):
-    """When Ctrl-C interrupts the guide's drain, it should uncordon the node, and evict nothing even if the PDB later
-    allows a disruption.
+    """When Ctrl-C interrupts `drain_or_undo` from docs/blocking.md while a PDB blocks the eviction, the node should be
+    uncordoned. No pod should be evicted even if the PDB later allows a disruption.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)

@@ -68,7 +68,9 @@ async def test_borrowed_client_authenticates_as_the_same_user(core, path):
 
 
 async def test_impersonation_headers_limit_the_permissions(core):
-    """When an administrator's client starts to impersonate an account, it should have only that account's permissions."""
+    """When impersonation headers are added to an official Kubernetes client, `Borrowed`, which reuses that client's
+    credentials, should have only the impersonated account's permissions.
+    """
     async with open_sender(await core.account(may_read(CONFIG_MAPS))) as api:
         name = (await whoami(api))["username"]
     namespace = name.split(":")[2]

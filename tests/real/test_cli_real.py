@@ -84,7 +84,9 @@ async def test_ambiguous_short_name_is_rejected(old: Cluster) -> None:
 async def test_scan_finds_an_invalid_object_and_its_command_fixes_it(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the cluster has an invalid object, the scan should find it and print a command that fixes it."""
+    """When an object has an invalid duration, `kube-informer scan` should report the object and print a kubectl command
+    that fixes it.
+    """
     resource = await core.widgets()
     await core.discovered(resource)
     namespace = await core.namespace()
@@ -148,8 +150,8 @@ async def test_scan_uses_the_credentials_of_the_kubeconfig(
 
 
 async def test_watch_prints_a_line_for_each_change(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When an object is added, quarantined, fixed and deleted, `kube-informer watch` should print a line for each
-    change.
+    """When an object is created, made invalid, fixed and deleted, `kube-informer watch` should print ADDED,
+    QUARANTINED, RECOVERED and DELETED.
     """
     resource = await core.widgets()
     await core.discovered(resource)

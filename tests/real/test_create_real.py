@@ -82,7 +82,9 @@ async def test_retry_after_a_lost_response_creates_no_duplicate(core: Cluster, p
 
 
 async def test_conditions_of_an_uncached_object_are_merged_by_type(core: Cluster, place: Place):
-    """When conditions are set on an object that no cache has, they should be merged by type."""
+    """When `context.patch_object` sets the status conditions Ready and then Scaled on an object that no informer
+    caches, the object should end up with both conditions.
+    """
     widgets = await core.widgets()
     await place.create(widgets, "w", spec={})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -124,8 +126,8 @@ async def test_error_suggests_before_first_apply_without_managed_fields(core: Cl
 
 
 async def test_repeatedly_replacing_pods_is_not_a_write_fight(core: Cluster, place: Place, caplog):
-    """When pods repeatedly fail or are deleted, the operator in docs/howto/create.md should replace them without the
-    warning that a write "keeps repeating", which is meant for fights with another controller.
+    """When pods keep failing or being deleted, the operator in docs/howto/create.md should replace them. It should not
+    log the "keeps repeating" warning, which is meant for two controllers that undo each other's writes.
     """
     names = program("howto/create", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
@@ -159,7 +161,9 @@ async def test_repeatedly_replacing_pods_is_not_a_write_fight(core: Cluster, pla
 
 
 async def test_name_collision_is_retried_only_for_a_generated_name(core: Cluster, place: Place, monkeypatch):
-    """When a name already exists, it should raise if the caller set the name, and otherwise generate another name."""
+    """When `context.create` gets 409 AlreadyExists, it should raise if the caller set `metadata.name`, and retry with a
+    new name if the caller set only `generateName`.
+    """
     await place.create(CONFIG_MAPS, "c-taken")
     drawn = iter(["c-taken", "c-taken", "c-fresh"])
     monkeypatch.setattr("informer.controller.writes.verbs.create._generate_name", lambda _: next(drawn))
@@ -171,8 +175,8 @@ async def test_name_collision_is_retried_only_for_a_generated_name(core: Cluster
 
 
 async def test_switch_to_on_delete_suggests_a_working_patch(core: Cluster, place: Place):
-    """When `updateStrategy` changes to OnDelete, the error should suggest a patch, unlike an error about a defaulted
-    `progressDeadlineSeconds`.
+    """When `context.apply` switches a StatefulSet to OnDelete and gets a 422, the error should suggest a patch that
+    removes the defaulted `rollingUpdate`. A 422 about another defaulted field should suggest no patch.
     """
     spec = deployment(shop(replicas=0))["spec"]
     spec = {name: spec[name] for name in ("replicas", "selector", "template")}

@@ -45,8 +45,8 @@ async def log_in(cluster: Cluster, account: str, file: Path) -> Any:
 
 
 async def test_documented_manifest_grants_the_required_permissions(core: Cluster, tmp_path: Path) -> None:
-    """When the manifest is applied, its service account should be able to hold the Lease, watch, write Events and
-    evict, but not list Secrets.
+    """When the manifest in docs/howto/deploy.md is applied, its service account should be able to hold a Lease, watch
+    and evict pods, and write Events, but not list Secrets.
     """
     manifest = blocks("howto/deploy", "yaml")[0]
     account = f"operator-{uuid.uuid4().hex[:8]}"

@@ -90,8 +90,8 @@ async def store(core: Cluster, folder: Path, labels: dict[str, str]) -> tuple[Re
 
 @pytest.mark.parametrize("name", REPORTS)
 async def test_log_line_of_a_public_report_identifies_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
-    """When `scan --error` is given only the decoding error from a public bug report, it should identify the invalid
-    object and field, print a check that finds the same object, and find nothing once the object is fixed.
+    """When `scan --error` is given a decoding error copied from a public bug report, it should identify the invalid
+    object and field, and suggest scan arguments that find the same object. After the fix, it should find nothing.
     """
     folder = shared_files() / "data" / "unreadable" / name
     case = json.loads((folder / "case.json").read_text())

@@ -55,8 +55,8 @@ class Draining:
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(pool: Pool, selector: str) -> None:
-    """When a webhook turns an eviction into a dry run and orphans the pod, the drain should wait until the pod is
-    deleted.
+    """When a webhook turns an eviction into a dry run and strips the pod's labels and ownerReferences, `drain` should
+    still wait until that pod is deleted.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
@@ -105,7 +105,9 @@ async def volume(pool: Pool, name: str) -> dict[str, Any]:
 
 
 async def test_drain_waits_for_a_slow_volume_detach(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
-    """When a driver takes its time to detach, the drain should wait for it, though the node's status no longer has the volume."""
+    """When a volume has left the node's `status.volumesAttached` but the CSI driver has not yet released its
+    VolumeAttachment, `drain` should keep waiting for the detach.
+    """
     cluster, (node,) = pool.cluster, await pool.nodes(1)
     await cluster.own(DRIVERS, {"metadata": {"name": pool.namespace}, "spec": {"attachRequired": True}})
     await pool.app("db", 1, volumes=[await volume(pool, "db")])
@@ -173,8 +175,8 @@ async def whole(pool: Pool, node: str, throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("way", [whole, by_hand])
 async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way: Any) -> None:
-    """When a webhook rejects each eviction but starts a VM migration in response, the drain should send an eviction for
-    every VM pod and finish without waiting for the `EvictionThrottle` retry interval.
+    """When a webhook rejects each eviction of a VM pod but starts migrating the VM, the drain should request every
+    pod's eviction and finish, without the usual pause after a rejected eviction.
     """
     (node,) = await pool.nodes(1)
     await asyncio.gather(*(pool.machine(name, node) for name in "abc"))
@@ -212,8 +214,8 @@ async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, w
 
 
 async def test_node_keeps_its_turn_after_a_transient_error(pool: Pool) -> None:
-    """When two nodes share three PDBs that each allow one disruption, and replacement pods cannot be scheduled, the
-    drain should use all three disruptions to empty the first node, even if one eviction there gets a 500.
+    """When PDBs allow just enough disruptions to empty one of two nodes, `drain` should spend them all on the first
+    node. A transient 500 for one eviction should not make it switch to the second node.
     """
     nodes = await pool.nodes(2)
     for app in "abc":

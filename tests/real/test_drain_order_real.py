@@ -50,8 +50,8 @@ async def database(pool: Pool, workload: Resource, limit: dict[str, int]) -> lis
 @pytest.mark.parametrize("limit", [{"minAvailable": 2}, {"maxUnavailable": 1}], ids=["minAvailable", "maxUnavailable"])
 @pytest.mark.parametrize("workload", [STATEFUL_SETS, DEPLOYMENTS], ids=["StatefulSet", "Deployment"])
 async def test_critical_pod_is_evicted_last(pool: Pool, workload: Resource, limit: dict[str, int]) -> None:
-    """When a PDB blocks a database pod only until another replica's replacement is ready, the drain should wait and
-    evict the database pod before the system-critical DNS pod on its node.
+    """When a PDB temporarily blocks the eviction of a database pod, `drain` should wait and evict that pod before the
+    system-critical DNS pod on the same node.
     """
     nodes = await database(pool, workload, limit)
     await pool.nodes(2)

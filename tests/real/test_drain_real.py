@@ -77,8 +77,8 @@ async def test_nodes_that_share_a_pdb_are_drained_in_turn(pool: Pool, caplog: py
 
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_dry_run_and_drain_report_the_same_failures(pool: Pool) -> None:
-    """When one node needs `force` and another does not exist, a dry run and a drain should report both, and the drain
-    should still empty the third node.
+    """When one of three nodes has an unmanaged pod and another does not exist, `drain` should report both failures,
+    with or without `dry_run`. The real drain should still empty the third node.
     """
     api, (good,) = pool.cluster.client, await pool.nodes(1)
     await pool.app("web", 2)

@@ -49,8 +49,8 @@ async def _operator(api: Any, resource: Resource, path: str, **scope: Any) -> As
 
 
 async def test_kubectl_describe_shows_why_an_object_is_invalid(core: Cluster) -> None:
-    """When an object is invalid, `kubectl describe` should show why, and a restart should increment the same Event's
-    count.
+    """When an operator finds an invalid object, `kubectl describe` should show a Warning Event with the reason.
+    Restarting the operator should increment that Event's count instead of creating another Event.
     """
     widgets, namespace = await core.widgets(), await core.namespace()
     metadata = {"name": "bad", "namespace": namespace}
@@ -73,7 +73,9 @@ async def test_kubectl_describe_shows_why_an_object_is_invalid(core: Cluster) ->
 
 
 async def test_kubectl_describe_finds_the_event_of_a_cluster_scoped_object(core: Cluster) -> None:
-    """When the object has no namespace, `kubectl describe` should find its Event all the same."""
+    """When an operator records an Event about an invalid cluster-scoped object, `kubectl describe` should show the
+    Event.
+    """
     name = f"informer-test-{uuid.uuid4().hex[:10]}"
     metadata = {"name": name, "labels": {"informer-test": "1"}}
     made = await core.create(CLASSES, {"metadata": metadata, "value": 1})
@@ -91,7 +93,7 @@ async def test_kubectl_describe_finds_the_event_of_a_cluster_scoped_object(core:
 
 
 async def test_missing_permission_for_events_is_logged_once(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When creating Events is forbidden, it should log the 403 once and name the missing RBAC permission."""
+    """When an operator is forbidden to create Events, it should log the 403 once and name the missing RBAC permission."""
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "bad", "namespace": namespace}, "spec": {"timeout": "1"}})
     viewer = await core.api_client(kubeconfig=await core.account(may_read(widgets)))

@@ -167,7 +167,9 @@ async def test_overlapping_pdbs_are_recognized_from_the_500(world: World) -> Non
 
 @old_only
 async def test_unobserved_pdb_is_recognized_from_the_message(world: World) -> None:
-    """When a PDB's `observedGeneration` is stale on Kubernetes 1.20, it should classify the 429 by its message."""
+    """When Kubernetes 1.20 rejects an eviction because the PDB's `observedGeneration` is stale, the 429 should be
+    classified as `BUDGET_NOT_OBSERVED` from its message text.
+    """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=1, observed=0)
     refusal = await world.refusal(pod)
@@ -193,7 +195,9 @@ async def test_uid_precondition_protects_a_recreated_pod(world: World) -> None:
 
 
 async def test_pdbs_do_not_protect_pending_and_finished_pods(world: World) -> None:
-    """When a pod is pending or finished, the server and `BudgetIndex` should both ignore its PDB."""
+    """When a pod is Pending, Succeeded or Failed, the server should evict it although its PDB allows no disruption.
+    `BudgetIndex`, the client-side cache of PDBs, should predict that result.
+    """
     await world.budget("web", allowed=0)
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)
     index.set(await world.cluster.get(world.budgets, "web", namespace=world.namespace))
@@ -204,7 +208,7 @@ async def test_pdbs_do_not_protect_pending_and_finished_pods(world: World) -> No
 
 
 async def test_missing_permission_is_classified_as_forbidden(world: World) -> None:
-    """When the client lacks the RBAC permission to evict, it should classify the 403 as `FORBIDDEN`."""
+    """When the client lacks the RBAC permission to evict pods, `evict` should classify the 403 as `FORBIDDEN`."""
     pod = await world.pod("web-0")
     viewer = await world.cluster.api_client("viewer-token")
     result = await evict(viewer, pod)
@@ -240,7 +244,9 @@ async def test_blocked_pod_does_not_delay_the_other_pods(world: World) -> None:
 
 
 async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) -> None:
-    """When a blocked node is reconciled every 2 s for a minute, it should send at most three evictions."""
+    """When a PDB blocks a pod's eviction and its node is reconciled every 2 s for a minute, an `EvictionThrottle` with
+    a 30 s interval should let at most three eviction requests through.
+    """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
     now = 0.0
@@ -254,8 +260,8 @@ async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) ->
 
 
 async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: World) -> None:
-    """When a watched PDB starts to allow a disruption, it should evict the pod after at most two seconds of requeue
-    delay, although the throttle interval is an hour.
+    """When a watched PDB starts to allow a disruption, the pod that it blocked should be evicted after at most 2 s of
+    requeue delay, although rejected evictions are set to be retried only hourly.
     """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)
@@ -295,8 +301,8 @@ async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: Wo
 @pytest.mark.parametrize("fed", ["follow", "handlers"])
 @old_only
 async def test_empty_v1beta1_selector_selects_nothing(world: World, fed: str) -> None:
-    """When a v1beta1 PDB has an empty selector, it should evict at once, even though the listed PDB has no
-    `apiVersion`.
+    """When a policy/v1beta1 PDB has an empty selector, which matches no pods in that version, it should not delay an
+    eviction. This should hold even though the cached PDB has no `apiVersion` to tell it from policy/v1.
     """
     pod = await world.pod("web-0")
     meta = {"name": "all", "namespace": world.namespace}

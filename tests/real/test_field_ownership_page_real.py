@@ -14,7 +14,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
 async def test_switch_to_recreate_succeeds_after_the_suggested_patch(core: Cluster):
-    """When a defaulted `rollingUpdate` makes an apply fail, it should succeed after the patch that the error shows."""
+    """When `context.apply` cannot switch a Deployment to Recreate because of the defaulted `rollingUpdate`, the error
+    should suggest a patch. After that patch, the apply should succeed.
+    """
     place = Place(core, await core.namespace())
     await place.create(OWNERS, "a", spec={})
     body = deployment(shop(replicas=0))

@@ -267,7 +267,9 @@ async def test_arbitrary_string_is_stored_as_typed(core: Cluster, shell: str) ->
 
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_commands_restore_an_object_with_a_client_model(core: Cluster, client: str) -> None:
-    """When the model is a Kubernetes client's generated class, the fix commands should restore the original object."""
+    """When invalid fields keep an object from decoding into a Kubernetes client's `V1Pod` class, the suggested kubectl
+    commands should be able to restore the original, valid object.
+    """
     chance = random.Random(client)
     container = {"name": "a", "args": ["1"], "tty": True, "ports": [{"containerPort": 80}]}
     container |= {"resources": {"limits": {"cpu": "1", "example.test/gpu": "2"}}}

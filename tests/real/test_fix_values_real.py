@@ -34,8 +34,8 @@ PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#",
 
 @pytest.mark.parametrize("shell", SHELLS)
 async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> None:
-    """When a user gives arbitrary text to a suggested kubectl fix command, the command should store the JSON value that
-    the text spells, or the text as a string, or else fail and leave the object unchanged.
+    """When a user runs a suggested kubectl fix command with any text as `VALUE`, valid JSON should be stored as its
+    parsed value. Other text should be stored as a string, or be rejected without changing the object.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()

@@ -187,7 +187,9 @@ async def read_change_write(cluster: Cluster, resource: Resource, model: type, n
 async def test_generated_classes_read_and_write_objects_without_loss(
     crd: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a class is generated from a CRD, it should read every valid object, and write only the modified fields."""
+    """When Python model classes are generated from a CRD's schema, every valid object should decode into them. Writing
+    an edited instance back should change only the edited fields.
+    """
     modules = changes = 0
     for number, published_crd in enumerate(published()):
         resource, schema = await installed(crd, published_crd)

@@ -126,8 +126,8 @@ async def test_operator_lifecycle_misses_no_event_and_leaks_no_task(
 
 
 async def test_watches_do_not_exhaust_the_connection_pool(core: Cluster) -> None:
-    """When an informer watches more namespaces than the pool has connections, a write should succeed and reach the
-    cache.
+    """When an informer watches 150 namespaces, more than the HTTP connection pool holds, a write through the same
+    client should still succeed and reach the cache.
     """
     namespaces = [*(f"absent-{number}" for number in range(149)), await core.namespace()]
     async with connect(core.kubeconfig) as api, InformerFactory(api) as factory:

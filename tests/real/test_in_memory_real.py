@@ -23,7 +23,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 async def test_kubeconfig_from_a_secret_works_without_a_temporary_file(
     core: Cluster, credential: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a kubeconfig comes from a Secret, informers and elections should work as its user, without a temporary file."""
+    """When `connect_from_data` is given a kubeconfig read from a Secret, informers and leader election should
+    authenticate as that kubeconfig's user, without writing a temporary file.
+    """
     namespace = await core.namespace()
     user = entry(core, "user")
     assert user.keys() == {"client-certificate-data", "client-key-data"}

@@ -83,8 +83,8 @@ def filled_in(command: str) -> str:
 async def test_invalid_nodepools_are_quarantined_until_fixed(
     core: Cluster, initial_list: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When 3 of 200 NodePools are invalid, the informer should sync with 197, report the 3, and add each after its fix
-    command has run.
+    """When 3 of 200 NodePools are invalid, the informer should sync with 197 and log a kubectl command for each of the
+    3. Running a command should fix that NodePool and bring it into the cache.
     """
     if initial_list == "stream":
         await core.require_streaming_lists()
@@ -125,7 +125,9 @@ async def test_invalid_nodepools_are_quarantined_until_fixed(
 
 @pytest.mark.one_client
 async def test_printed_command_fixes_fields_in_lists_and_maps(core: Cluster) -> None:
-    """When the printed kubectl command is run, it should fix the object, including fields in lists and maps."""
+    """When an invalid value is inside a list or a map, as in `spec.groups[1].size`, the kubectl command that the
+    informer suggests should fix it.
+    """
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {"drainTimeout": "1"}})
     deep = {"groups": [{"size": "1Gi"}, {"size": "1GB"}], "limits": {"example.test/gpu": "two", "cpu": "1"}}

@@ -167,8 +167,8 @@ async def test_quantity_parsing_and_formatting_match_the_server(core: Cluster) -
 @each_library
 @pytest.mark.one_client
 async def test_fix_commands_work_with_every_model_library(core: Cluster, library: str) -> None:
-    """When the printed command is run with valid values, the informer should deliver the fixed object, with any model
-    library.
+    """When an object does not decode into the informer's model class, the suggested kubectl command should fix it, and
+    the informer should then deliver it. This should hold for each model library, such as attrs or pydantic.
     """
     group = make(library, max_surge=(int | str, 0), mode=(Literal["A", "B"], REQUIRED))
     spec = make(
@@ -249,8 +249,8 @@ async def test_typed_operator_writes_computed_quantities_and_durations(core: Clu
 @each_library
 @pytest.mark.one_client
 async def test_spec_copied_to_a_child_keeps_its_values(core: Cluster, library: str) -> None:
-    """When an operator copies its spec to a child with a strict schema, the child should have equal values and an owner
-    reference.
+    """When a reconcile copies a typed spec with `Duration` and `Quantity` fields into a child object, the child should
+    be stored with the original strings ("10m0s", "1Gi") and an owner reference.
     """
     spec = make(library, drain_timeout=(Duration, REQUIRED), max_size=(Quantity, REQUIRED), zone=(str | None, None))
     model = make(library, metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
@@ -313,7 +313,9 @@ class Lease:
 @pytest.mark.parametrize("call", ["patch", "apply"])
 @pytest.mark.parametrize("own_class", [False, True])
 async def test_writing_a_model_back_changes_only_the_modified_field(core: Cluster, call: str, own_class: bool) -> None:
-    """When a Lease with an owner is written back with a whole-second `renewTime`, it should change only that field."""
+    """When a reconcile sets `renew_time` on a typed Lease and writes the whole instance back, only that field should
+    change. The timestamp should have the six fractional digits that the server requires.
+    """
     leases, namespace = Resource.parse("leases.v1.coordination.k8s.io"), await core.namespace()
     parent = await core.create(Resource.parse("configmaps.v1"), {"metadata": {"name": "it", "namespace": namespace}})
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "it", "uid": parent["metadata"]["uid"]}
@@ -339,7 +341,9 @@ class Secret:
 
 @pytest.mark.one_client
 async def test_secret_bytes_are_decoded_and_encoded_once(core: Cluster) -> None:
-    """When the data of a Secret are declared as bytes, they should be decoded once and encoded once."""
+    """When a model class declares a Secret's `data` values as bytes, they should be base64-decoded once on reading and
+    base64-encoded once on writing.
+    """
     secrets, namespace = Resource.parse("secrets.v1"), await core.namespace()
     await core.create(secrets, {"metadata": {"name": "it", "namespace": namespace}, "stringData": {"a": "abc"}})
 

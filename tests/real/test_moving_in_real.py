@@ -193,8 +193,8 @@ async def test_take_fields_of_is_suggested_only_if_it_helps(core: Cluster, place
 
 
 async def test_taking_fields_keeps_finalizers_and_status(cluster: Cluster):
-    """When an apply takes another manager's fields, it should remove those that the body omits, but keep finalizers and
-    status.
+    """When `context.apply` takes over the fields of the field manager `old` with `take_fields_of`, it should remove
+    those that the applied object omits, but keep the finalizers and status that `old` wrote.
     """
     widgets, children, place = (
         await cluster.widgets(),
@@ -275,8 +275,8 @@ async def stamping(cluster: Cluster, namespace: str):
     ids=str,
 )
 async def test_mutating_webhook_causes_no_apply_loop(core: Cluster, place: Place, kept):
-    """When a webhook mutates every write and the Deployment controller reacts, the operator should apply once and still
-    correct later drift.
+    """When a webhook changes a Deployment on every write, the operator should apply it once instead of looping. A later
+    manual change of `replicas` should still be reverted.
     """
     seen = set()
 
@@ -319,7 +319,7 @@ async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Clust
 
 
 async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
-    """When someone adds verbs to a role that the operator applies with `owned=False` and only a name and `rules`, the
+    """When someone adds verbs to an RBAC role that the operator applies without an owner reference (`owned=False`), the
     operator should restore the rules, even after a restart.
     """
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]
@@ -379,8 +379,8 @@ async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fie
 
 
 async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster, place: Place):
-    """When `replicas` moves to a separate field manager, as documented, and then to an autoscaler, it should never
-    scale down.
+    """When an operator hands `spec.replicas` over to an autoscaler as docs/howto/ownership.md describes, the Deployment
+    should never scale down during the handover.
     """
     deploy = program("howto/ownership", "deploy")["deploy"]
     body = deployment(shop(pod={"nodeSelector": {"no": "node"}}))

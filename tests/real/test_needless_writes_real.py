@@ -169,8 +169,8 @@ async def namespace(core: Cluster) -> str:
 
 
 async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
-    """When the server rejects an apply with `take_fields_of=['person']`, that field manager should keep its fields, so
-    a later ordinary apply does not delete its ConfigMap entry.
+    """When the server rejects an apply that would take over another field manager's fields (`take_fields_of`), that
+    manager should keep them. A later ordinary apply should therefore not delete those fields.
     """
     made = {"metadata": {"name": "c"}, "data": {"mine": "1"}}
     await core.request("POST", f"{CONFIG_MAPS.path(namespace)}?fieldManager=person", made)
@@ -182,8 +182,8 @@ async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
 
 
 async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: Cluster, namespace, caplog):
-    """When `take_fields_of` names a field manager that wrote an HPA through another API version, where the field has
-    another name, the apply should either remove the field, or log a warning and leave it with that manager.
+    """When `take_fields_of` takes over a field manager that wrote an HPA through another API version, a field specific
+    to that version should either be removed, or stay with that manager with a logged warning.
     """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")

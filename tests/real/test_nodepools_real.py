@@ -26,8 +26,8 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 async def test_pools_are_retired_independently_across_a_restart(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When one NodePool can be drained, one is blocked by a PDB and one is invalid, the operator should retire each
-    independently, even across a restart.
+    """When three NodePools are scaled to zero, docs/examples/nodepools.py should drain and delete their nodes
+    independently, even across a restart. An invalid or PDB-blocked NodePool should not hold up the others.
     """
     program, pool, resource = example("nodepools"), Pool(core, await core.namespace()), await core.nodepools()
     await core.discovered(resource)

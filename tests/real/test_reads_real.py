@@ -50,8 +50,8 @@ async def in_a_reconcile(api, act):
 
 
 async def test_get_distinguishes_missing_invalid_and_forbidden_objects(core):
-    """When an object exists, is missing, is invalid or is forbidden, `context.get` should distinguish these cases, and
-    need only the RBAC permissions that `FakeApiServer.role` derives from its requests.
+    """When `context.get` reads an object, it should return None if the object is missing, and raise distinct errors if
+    it is invalid or forbidden. The RBAC rules that `FakeApiServer.role` generates should suffice for the reads.
     """
     namespace, value = await core.namespace(), base64.b64encode(b"hunter2").decode()
     secret = {"metadata": {"name": "s", "namespace": namespace}, "data": {"password": value}}

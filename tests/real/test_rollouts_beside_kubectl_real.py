@@ -218,7 +218,9 @@ def documented_difference(state: dict, ours: str, kubectl: str) -> str:
 async def test_rollout_verdicts_match_kubectl(
     core_kubeconfig: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a workload passes through any state, it should report success or failure only if kubectl does too."""
+    """When the `rolled_out` predicate and `kubectl rollout status` judge the same recorded workload states, they should
+    agree, apart from the documented differences.
+    """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     recorded = {resource: [] for resource in KINDS}
     room = asyncio.Semaphore(HISTORIES_AT_ONCE)

@@ -171,8 +171,8 @@ async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) ->
 
 
 async def test_admission_policy_rejects_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When the printed admission policy is applied, the server should reject exactly the objects that fail the checks,
-    even for fields that cannot have a CRD rule.
+    """When the CLI turns client-side field checks into a ValidatingAdmissionPolicy, the server should reject exactly
+    the objects that fail those checks. This includes fields that a CRD validation rule cannot cover.
     """
     resource = await core.widgets(schema=SCHEMA)
     more = [
@@ -235,8 +235,8 @@ async def test_new_rule_keeps_an_existing_invalid_object_editable(core: Cluster,
 
 
 async def test_the_policy_lets_unchanged_values_pass(core: Cluster, printed: Any) -> None:
-    """When an update leaves an invalid field unchanged, the printed policy should allow it, although admission policies
-    have no built-in ratcheting.
+    """When an update leaves an already invalid field unchanged, the ValidatingAdmissionPolicy that the CLI generates
+    should allow the update. Changing the field to another invalid value should be rejected.
     """
     resource = await core.widgets(schema=SCHEMA)
     namespace = await core.namespace()

@@ -124,8 +124,8 @@ STORED: dict[str, tuple[dict[str, Any], list[str]]] = {
 
 
 async def test_check_predicts_what_a_stricter_schema_rejects(crd: Cluster) -> None:
-    """When objects were stored under a loose NodePool schema, the check should find exactly those that the published
-    schema rejects on creation, although unchanged updates still succeed.
+    """When objects were stored under a permissive CRD schema, scanning them with a stricter schema (`checks.schema`)
+    should find exactly those that the server would refuse to create under the stricter schema.
     """
     strict = published()
     loose = copy.deepcopy(strict)

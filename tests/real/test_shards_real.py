@@ -114,13 +114,17 @@ async def _sent(widgets: Widgets, shard: Shard) -> set[str]:
 
 
 async def test_each_object_is_in_exactly_one_shard(cluster: Cluster) -> None:
-    """When the server does not support sharding, each object should still belong to exactly one shard."""
+    """When a resource is split into shards and the server cannot filter by shard, client-side filtering should put each
+    listed or watched object in exactly one shard.
+    """
     widgets = await _widgets(cluster)
     await _list_and_watch(widgets, limit=4)
 
 
 async def test_server_side_sharding_matches_client_side_sharding(selecting_server: OwnServer, package: str) -> None:
-    """When the server supports sharding, it should send exactly the objects that the client would select."""
+    """When the server can filter a resource by shard, it should send exactly the objects that client-side filtering
+    assigns to that shard.
+    """
     async with selecting_server.cluster(package) as cluster:
         widgets = await _widgets(cluster)
         await _list_and_watch(widgets, limit=4)

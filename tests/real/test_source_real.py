@@ -225,8 +225,8 @@ async def test_rejected_exec_plugin_token_is_refreshed(
 
 
 async def test_unwanted_fields_are_dropped_from_lists_and_watches(cluster: Cluster) -> None:
-    """When `managed_fields=False` or `metadata_only=True` is set, it should omit the unwanted fields from listed and
-    watched objects.
+    """When `ApiListerWatcher` has `managed_fields=False`, listed and watched objects should lack managedFields. With
+    `metadata_only=True`, they should be PartialObjectMetadata without a spec.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await _fill(cluster, widgets, namespace, 2)
@@ -295,7 +295,9 @@ async def test_old_server_never_sends_the_initial_events_bookmark(old: Cluster) 
 
 @pytest.mark.one_client
 async def test_invalid_nodepool_duration_is_listed_as_stored(core: Cluster) -> None:
-    """When node pools of the published CRD are listed, a drain timeout without a unit should arrive as it was stored."""
+    """When a NodePool is stored with the invalid `nodeDrainTimeout` "1" (no unit), `ApiListerWatcher.list` should
+    return that value unchanged.
+    """
     assert await core.nodepools() == NODEPOOLS
     namespace = await core.namespace()
     spec = {

@@ -12,7 +12,9 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 
 
 async def test_pod_is_removed_when_its_grace_period_ends(core: Cluster) -> None:
-    """When a pod would take longer to stop than its grace period, it should be removed at the end of that period."""
+    """When a deleted pod would take longer to stop than its grace period, the test cluster's simulated kubelet should
+    remove the pod once that period ends.
+    """
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
     await pool.app("web", 1, stops_after=3600, terminationGracePeriodSeconds=1)
@@ -25,7 +27,9 @@ async def test_pod_is_removed_when_its_grace_period_ends(core: Cluster) -> None:
 
 
 async def test_pods_of_a_dead_node_become_unhealthy(core: Cluster) -> None:
-    """When a node dies, a PodDisruptionBudget should no longer count its pods as healthy."""
+    """When a test tells the simulated kubelet that a node is dead, a PDB should no longer count that node's pods as
+    healthy.
+    """
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
     await pool.app("web", 2)

@@ -44,8 +44,8 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
 
 @pytest.mark.parametrize("page", [README, "throttle"])
 async def test_blocking_pass_skips_deleted_pods_and_requeues(core: Cluster, page: str) -> None:
-    """When a PDB blocks one pod and two others are deleted after being listed, the documented synchronous eviction code
-    should evict the remaining pod and ask to be requeued within 30 s.
+    """When a PDB blocks one of four pods and two others vanish after being listed, the documented `one_pass` example
+    should still evict the fourth pod, and ask to be requeued within 30 s.
     """
     kubernetes = pytest.importorskip("kubernetes")
     pool = Pool(core, await core.namespace())

@@ -33,8 +33,8 @@ async def until(condition: Callable[[], object]) -> None:
 async def test_optional_informer_tracks_crd_installation_and_removal(
     core: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a CRD is installed and deleted, an optional informer should detect both with only the permission to read
-    that kind, and not treat a 403 as an uninstalled CRD.
+    """When a CRD is installed and later deleted, an informer with `optional=True` should detect both changes without
+    permission to read CRDs. It should not mistake a 403 for a missing CRD.
     """
     monkeypatch.setattr("informer.client.optional.POLL_SECONDS", 1.5)
     widgets, namespace = await core.widgets(), await core.namespace()
@@ -56,7 +56,9 @@ async def test_optional_informer_tracks_crd_installation_and_removal(
 
 
 async def test_crd_removal_is_detected_without_a_watch(core: Cluster) -> None:
-    """When a CRD is deleted while no watch is open, a later LIST should report that it is not installed."""
+    """When a CRD is deleted while no watch is open, `OptionalListerWatcher.list` should report the resource as not
+    installed.
+    """
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
     await core.discovered(widgets)
@@ -122,8 +124,9 @@ async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> N
 
 
 async def test_unselected_object_is_finalized_only_on_request(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object with the controller's finalizer stops matching the label selector, the controller should log a
-    warning. With `unselected=True` it should run the finalizer instead, even if the label changed before a restart.
+    """When an object with the controller's finalizer stops matching the informer's label selector, the controller
+    should only log a warning. If the finalizer was registered with `unselected=True`, deleting such an object should
+    still run the cleanup, even after a restart.
     """
     namespace, finalized = await core.namespace(), Calls()
     role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}

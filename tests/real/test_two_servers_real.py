@@ -157,7 +157,9 @@ async def operator(
 
 
 async def test_server_without_an_api_group_causes_no_false_deletions(server: OwnServer) -> None:
-    """When one server restarts without an API group, the operator should continue and see no deletion."""
+    """When one of two load-balanced API servers restarts with policy/v1 disabled, a PDB informer with `optional=True`
+    should keep its cache and report no deletions.
+    """
     async with scene(server, InformerOptions()) as it:
         namespace, deleted = it.stream.namespace, []
         await it.stream.cluster.create(BUDGETS, {"metadata": {"name": "b", "namespace": namespace}, "spec": {}})

@@ -50,7 +50,9 @@ async def test_job_wait_raises_on_failure_and_returns_on_completion(
 async def test_pod_wait_ignores_terminating_and_completed_pods(
     core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When no pod matches, or only terminating and completed pods do, it should wait for a Deployment's pods."""
+    """When a label selector matches no pods, or only terminating and completed ones, `wait_for_pods` from
+    docs/waiting.md should keep waiting until new pods are Ready.
+    """
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
         monkeypatch.setattr(InformerFactory, "informer", in_namespace(stage, InformerFactory.informer))
@@ -78,7 +80,9 @@ async def test_pod_wait_ignores_terminating_and_completed_pods(
 
 
 async def test_operator_condition_tracks_the_rollout(core_kubeconfig: Path) -> None:
-    """When a rollout succeeds, gets stuck and is repaired, the Website's condition and `check_rollout` should follow."""
+    """When a Deployment's rollout succeeds, gets stuck and is repaired, the operator in docs/waiting.md should show
+    each state in a condition of the owning custom resource. The guide's `check_rollout` should agree.
+    """
     operator, check = program("waiting", "add_website_controller"), program("waiting", "check_rollout")
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
         check["wait_for"] = in_namespace(stage, check["wait_for"])

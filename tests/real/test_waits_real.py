@@ -66,7 +66,9 @@ async def watched_by(cluster: Cluster, count: int) -> None:
 
 
 async def test_waits_survive_a_restart_and_an_expired_version(server: OwnServer, cluster: Cluster) -> None:
-    """When the server restarts and etcd is compacted before the waits reconnect, they should relist and succeed."""
+    """When the API server restarts and etcd is compacted while `wait_for` and `wait_for_deletion` are disconnected,
+    both calls should relist and succeed.
+    """
     namespace = await cluster.namespace()
     for name in ("done", "deleted"):
         await create(cluster, namespace, name)

@@ -106,8 +106,8 @@ async def place(core: Cluster) -> Place:
 
 
 async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster: Cluster):
-    """When a reconcile writes an object that no informer caches, the write should still detect, from the server, that
-    the object belongs to someone else or was deleted and recreated.
+    """When a reconcile writes an object that no informer caches, the write should still fail if the object was deleted
+    and recreated meanwhile. With `adopt=False`, it should also fail if someone else created the object.
     """
     widgets, place = await cluster.widgets(), Place(cluster, await cluster.namespace())
     children = SECRETS if cluster.serves_core else await cluster.widgets()
@@ -158,8 +158,8 @@ async def test_orphaned_pvc_is_not_adopted_again(core: Cluster, place: Place):
 
 
 async def test_owner_in_another_namespace_is_rejected(core: Cluster, place: Place):
-    """When a body has owner references, it should reject an owner in another namespace and accept a cluster-scoped
-    owner.
+    """When a reconcile writes an ownerReference to an object in another namespace, the write should raise ApiError. A
+    reference to a cluster-scoped owner should be accepted.
     """
     far = await Place(core, await core.namespace()).create(SECRETS, "far")
     namespace = await core.get(NAMESPACES, place.name)
@@ -174,8 +174,9 @@ async def test_owner_in_another_namespace_is_rejected(core: Cluster, place: Plac
 
 
 async def test_foreground_deletion_waits_for_dependents_and_the_finalizer(core: Cluster, place: Place):
-    """When the owner is deleted in the foreground, it should wait for its dependents, and an object that its finalizer
-    creates should last until the finalizer is done.
+    """When the reconciled object is deleted with foreground propagation, it should remain until its dependents are
+    gone. A ConfigMap that the operator creates during finalization should not be garbage-collected before finalization
+    ends.
     """
     jobs, done = set(), asyncio.Event()
 
@@ -325,8 +326,8 @@ OLD_RULES = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["create"
     ("role", "blocks"), [("adopting", [True, True]), ("safe", [True, None]), ("old", [None, None])]
 )
 async def test_apply_works_when_owner_reference_permissions_are_enforced(openshift, caplog, role, blocks):
-    """When owner references require RBAC permissions, as on OpenShift, it should write new objects and those of an
-    earlier release with each generated Role.
+    """When setting `blockOwnerDeletion` requires an extra RBAC permission, as on OpenShift, `context.apply` should
+    succeed for new and existing objects. If the Role is insufficient, it should omit that flag and warn once.
     """
     async with openshift.cluster() as cluster:
         rules = OLD_RULES if role == "old" else await generated_rules(role == "adopting")

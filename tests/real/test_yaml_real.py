@@ -32,7 +32,9 @@ def by_kubectl(file: Path, data: bytes) -> Any:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
 def test_ambiguous_scalars_are_read_as_in_kubectl(file: Path, encoding: str) -> None:
-    """When a file has words that look almost like numbers, dates or booleans, it should be read as kubectl reads it."""
+    """When YAML scalars resemble numbers, dates or booleans, such as `0x1`, `2024-01-01` or `on`, `kube_yaml.load`
+    should parse them as kubectl does.
+    """
     chance = random.Random(encoding)
     pieces = [*"0011789._+-eExXobyNT~=é", ":3", "0x", "inf", "on", "2024-01-01"]
     made = {"".join(chance.choices(pieces, k=chance.randint(1, 5))) for _ in range(5000)}
