@@ -29,7 +29,9 @@ async def never_runs(manager: Manager) -> None:
 async def test_start_times_out_if_the_operator_never_runs_its_manager(
     program: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When an operator never awaits `manager.run()`, `start` should raise a TimeoutError that says so."""
+    """When the operator under test never awaits `manager.run()`, `FakeDeployment.start` should raise a TimeoutError
+    that says so.
+    """
     monkeypatch.setattr("informer.testing.deployment._PATIENCE", 20.0)
     async with FakeApiServer() as server:
         deployment = FakeDeployment(server)
@@ -43,7 +45,9 @@ async def test_start_times_out_if_the_operator_never_runs_its_manager(
 
 
 async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the Lease is in the namespace of a CI runner's pod, `role` and `take_lease` should still find it."""
+    """When tests run inside a pod, so that the leader election Lease defaults to that pod's namespace,
+    `FakeApiServer.role` and `FakeDeployment.take_lease` should still find the Lease.
+    """
     file = tmp_path / "namespace"
     file.write_text("ci")
     monkeypatch.setattr("informer.controller.leaderelection.elector._NAMESPACE_FILE", file)

@@ -70,7 +70,9 @@ async def test_directly_created_fields_belong_to_before_first_apply(server: Fake
 
 
 async def test_status_and_spec_are_applied_separately(server: FakeApiServer, http: Http):
-    """When either the status or the main resource is applied, it should leave the other unchanged."""
+    """When a server-side apply targets `/status`, it should leave the spec unchanged. An apply to the main resource
+    should leave the status unchanged.
+    """
     made = server.create(WIDGETS, widget("a", size=1))
     _, one = await apply(http, widget("a", size=7) | {"status": {"ready": True}}, path=f"{PATH}/a/status")
     assert (one["spec"], one["status"], one["metadata"]["uid"]) == (
@@ -83,7 +85,9 @@ async def test_status_and_spec_are_applied_separately(server: FakeApiServer, htt
 
 
 async def test_first_status_apply_tracks_only_the_status(server: FakeApiServer, http: Http):
-    """When the first apply is to the status subresource, `before-first-apply` should own only the existing status."""
+    """When an object without managedFields gets its first apply on `/status`, the placeholder field manager
+    `before-first-apply` should own the existing status but not the spec.
+    """
     made = server.create(WIDGETS, widget("a", size=1))
     assert await apply(http, widget("a"), path=f"{PATH}/a/status") == (200, made)
     server.update(WIDGETS, made | {"status": {"ready": False}})
@@ -95,7 +99,7 @@ async def test_first_status_apply_tracks_only_the_status(server: FakeApiServer, 
 
 
 async def test_apply_replaces_a_map_with_a_list(http: Http):
-    """When a field was a map and is applied as an empty list, it should be that list."""
+    """When a server-side apply sets a field that holds a map to `[]`, the fake server should store the empty list."""
     await apply(http, widget("a", inner={"x": 1}))
     assert (await apply(http, widget("a", inner=[])))[1]["spec"] == {"inner": []}
 
@@ -138,7 +142,7 @@ async def test_lists_of_custom_resources_are_atomic(http: Http):
 
 
 async def test_apply_accepts_yaml(http: Http):
-    """When the body is YAML, it should be understood as JSON is."""
+    """When the body of a server-side apply is YAML, the fake server should handle it like the equivalent JSON."""
     body = b"apiVersion: example.test/v1\nkind: Widget\nmetadata: {name: a}\nspec:\n  size: 3\n"
     assert (await apply(http, body))[1]["spec"] == {"size": 3}
 
@@ -192,7 +196,9 @@ async def test_list_items_get_the_applied_order(http: Http, live: str, applied: 
 
 
 async def test_omitted_list_item_is_removed_despite_an_edit(server: FakeApiServer, http: Http):
-    """When an apply omits its list item, it should be removed even if another manager has edited a field in it."""
+    """When a field manager omits a container that it applied earlier, the fake server should remove the container, even
+    if someone else has changed its image since.
+    """
     await apply_containers(http, "ab")
     server.patch(PODS, "p", [{"op": "replace", "path": "/spec/containers/1/image", "value": "y"}])
     assert await apply_containers(http, "a") == "a"
@@ -200,7 +206,9 @@ async def test_omitted_list_item_is_removed_despite_an_edit(server: FakeApiServe
 
 @pytest.mark.parametrize("force", ["false", "true"])
 async def test_status_in_an_apply_of_the_main_resource_is_ignored(http: Http, force: str):
-    """When an apply of the main resource includes a status, it should neither conflict nor change its ownership."""
+    """When an apply to the main resource includes a `status` that another field manager owns, the fake server should
+    ignore that status, with no conflict and no change of ownership.
+    """
     await apply(http, widget("a", size=1))
     _, ready = await apply(http, widget("a") | {"status": {"ready": True}}, manager="other", path=f"{PATH}/a/status")
     assert await apply(http, widget("a", size=1) | {"status": {"ready": False}}, force=force) == (200, ready)

@@ -72,8 +72,8 @@ async def test_eviction_is_checked_against_pdbs(
 async def test_eviction_decrements_disruptions_allowed(
     server: FakeApiServer, http: Http, evictions: FakeEvictions
 ) -> None:
-    """When a PDB allows an eviction, it should lose one allowed disruption, even if the UID precondition then fails,
-    but not in a dry run.
+    """When a PDB allows an eviction, the fake server should decrement `disruptionsAllowed`, even if the UID
+    precondition then fails. A dry run should not decrement it.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=2))
     add_pod(server)
@@ -94,7 +94,9 @@ async def test_eviction_decrements_disruptions_allowed(
 async def test_dry_run_in_delete_options_changes_nothing(
     server: FakeApiServer, http: Http, evictions: FakeEvictions
 ) -> None:
-    """When `deleteOptions` ask for a dry run, as kubectl's do, it should keep the pod and the allowed disruptions."""
+    """When an Eviction has `deleteOptions.dryRun`, as kubectl sends it, the fake server should keep the pod and leave
+    the PDB's `disruptionsAllowed` unchanged.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     add_pod(server)
     assert (await http("POST", PATH, {**EVICTION, "deleteOptions": {"dryRun": ["All"]}}))[0] == 201
@@ -137,7 +139,9 @@ async def test_failures_unrelated_to_pdbs_have_their_own_responses(
 
 @pytest.mark.parametrize(("resource", "version", "retry"), [(BUDGETS, "v1", 10), (BETA_BUDGETS, "v1beta1", None)])
 def test_eviction_api_follows_the_pdb_api_version(resource: Any, version: str, retry: int | None) -> None:
-    """When PDBs are served as v1 or v1beta1, discovery, the accepted body and the retry delay should match."""
+    """When the fake server serves PDBs as policy/v1 or policy/v1beta1, its Eviction API should behave like that version
+    in discovery, in the `apiVersion` it accepts and in `retryAfterSeconds`.
+    """
 
     async def main() -> None:
         import aiohttp

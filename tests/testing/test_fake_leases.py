@@ -25,7 +25,9 @@ def _leases(server: FakeApiServer) -> None:
 
 
 async def test_one_of_two_candidates_wins(http: Http):
-    """When two candidates write the same version of a Lease, the second should get a 409, by PUT or by PATCH."""
+    """When two leader election candidates update a Lease from the same resourceVersion, the second should get a 409,
+    whether it uses PUT or PATCH.
+    """
     assert (await http("GET", f"{PATH}/a"))[0] == 404
     status, made = await http("POST", PATH, lease(holderIdentity="one", leaseTransitions=0))
     assert status == 201

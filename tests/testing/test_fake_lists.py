@@ -185,7 +185,9 @@ async def test_version_zero_ignores_the_limit(server: FakeApiServer, http: Http)
 
 
 async def test_list_version_is_exact_only_on_request_or_with_a_limit(server: FakeApiServer, http: Http):
-    """When a LIST has a resourceVersion, it should mean NotOlderThan by default, and Exact if there is a limit."""
+    """When a LIST has a resourceVersion but no `resourceVersionMatch`, the fake server should treat it as NotOlderThan,
+    or as Exact if the LIST also has a `limit`.
+    """
     server.create(WIDGETS, widget("a"))
     then = server.resource_version
     server.create(WIDGETS, widget("b"))
@@ -299,7 +301,9 @@ async def test_version_with_a_continue_token_is_rejected(server: FakeApiServer, 
 
 
 async def test_bytes_are_served_as_they_are(server: FakeApiServer, http: Http):
-    """When `put_raw` has stored bytes, a LIST should return them unchanged, even if they are not a JSON object."""
+    """When a test stores raw bytes as an object with `server.put_raw`, a LIST should return them unchanged, even if
+    they are not a JSON object.
+    """
     version = server.put_raw(
         WIDGETS, "a", lambda rv: b'{"metadata":{"name":"a","resourceVersion":"%s"}, "spec":1e400}' % rv.encode()
     )
@@ -317,7 +321,9 @@ async def test_bytes_are_served_as_they_are(server: FakeApiServer, http: Http):
 
 
 async def test_unknown_resource_gets_404(server: FakeApiServer, http: Http):
-    """When a resource is not served, a request should get 404, and a direct call should raise LookupError."""
+    """When the fake server does not serve a resource, an HTTP request for it should get 404, and `server.create` should
+    raise LookupError.
+    """
     status, body = await http("GET", "/apis/example.test/v1/gadgets")
     assert (status, body["code"], body["reason"]) == (404, 404, "NotFound")
     assert body["message"] == "the server could not find the requested resource"
@@ -353,7 +359,9 @@ async def test_version_zero_with_a_continue_token_is_accepted(server: FakeApiSer
 async def test_selector_finds_a_field_stored_under_another_name(
     server: FakeApiServer, http: Http, path: str, selector: str, name: str
 ):
-    """When a selector names an Event's `source` or a Job's `status.successful`, it should filter as Kubernetes does."""
+    """When a field selector's name differs from the stored field, as a Job's `status.successful` does from
+    `status.succeeded`, the fake server should filter on the stored field.
+    """
     server.add_resource(EVENTS)
     server.add_resource(JOBS)
     server.create(EVENTS, {"metadata": {"name": "a"}, "source": {"component": "kubelet"}})

@@ -56,7 +56,9 @@ async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer
 
 
 async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiServer, http: Http):
-    """When a client has only created a Lease and an Event, `FakeApiServer.role` should also grant their later updates."""
+    """When a client has only created a Lease and an Event, the RBAC role that `FakeApiServer.role` generates should
+    also allow updating Leases and patching Events.
+    """
     server.add_resource(LEASES)
     server.add_resource(EVENTS)
     await http("POST", "/apis/coordination.k8s.io/v1/namespaces/ops/leases", {"metadata": {"name": "x"}})
@@ -66,7 +68,9 @@ async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiSer
 
 
 async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServer, http: Http):
-    """When `role` gets a namespace, it should return a Role, or raise an error that names a request outside it."""
+    """When `FakeApiServer.role` generates RBAC rules for one namespace, it should return a Role. If a recorded request
+    was outside that namespace, it should raise an error that names the request.
+    """
     assert yaml.safe_load(server.role("x", namespace="team-a"))["rules"] == []
     await http("GET", PATH)
     role = yaml.safe_load(server.role("x", namespace="team-a"))
@@ -77,8 +81,8 @@ async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServ
 
 
 async def test_namespaced_role_covers_the_lease_of_a_deployment():
-    """When an operator has run in a `FakeDeployment`, `role(namespace="team-a")` should cover its leader election
-    Lease, but raise ValueError once the operator also watches Leases in `default`.
+    """When `FakeApiServer.role` generates a namespaced Role for an operator run by `FakeDeployment`, the Role should
+    cover leader election. If the operator also watches Leases in another namespace, the call should raise ValueError.
     """
 
     async def operate(manager):
@@ -101,7 +105,9 @@ async def test_namespaced_role_covers_the_lease_of_a_deployment():
 
 
 async def test_role_always_covers_the_events_of_a_manager(server: FakeApiServer):
-    """When a `Manager` has run without recording an Event, `FakeApiServer.role` should still allow recording Events."""
+    """When an operator's `Manager` has run without recording any Event, the RBAC role that `FakeApiServer.role`
+    generates should still allow recording Events.
+    """
     async with managing(server.api_client()) as manager:
         await manager.factory.informer(WIDGETS, namespace="team-a").wait_for_sync()
     for role in (server.role("x"), server.role("x", namespace="team-a")):

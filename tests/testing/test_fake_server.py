@@ -66,7 +66,9 @@ async def test_credentials_are_not_recorded(server: FakeApiServer, http: Http):
 
 
 async def test_unknown_token_gets_401(server: FakeApiServer, http: Http):
-    """When `tokens` is set, new requests without such a token should get 401, and open watches should continue."""
+    """When `server.tokens` lists the valid bearer tokens, a new request without one of them should get 401. A watch
+    that is already open should continue after its token is removed.
+    """
     server.tokens = {"t1"}
     assert await http("GET", PATH) == (
         401,
@@ -138,7 +140,9 @@ async def test_discovery_lists_the_served_resources(server: FakeApiServer, http:
 
 
 async def test_subresource_handler_serves_post_requests(server: FakeApiServer, http: Http):
-    """When a subresource has a handler, it should receive POST requests, and the client its responses and errors."""
+    """When a test registers a handler with `server.add_subresource`, POSTs to that subresource should reach the
+    handler. The client should receive whatever the handler returns or raises.
+    """
     calls: list[SubresourceCall] = []
 
     async def evict(call: SubresourceCall) -> tuple[int, object]:
@@ -222,7 +226,9 @@ async def test_two_servers_are_independent():
     "fault", [faults.NoAnswer(), faults.Script(b"x", End.STALL), faults.Delay(1e6), faults.Drip(0.001), faults.Pass()]
 )
 def test_stop_during_a_fault_leaves_no_task(fault: faults.Fault):
-    """When the server stops while a fault handles a request, it should stop immediately and leave no task."""
+    """When the fake server stops while an injected fault is delaying or stalling a response, it should stop immediately
+    and leak no asyncio task.
+    """
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
@@ -242,7 +248,7 @@ def test_stop_during_a_fault_leaves_no_task(fault: faults.Fault):
 
 
 async def test_wait_until_timeout_lists_the_last_requests(server: FakeApiServer, http: Http):
-    """When the awaited condition does not come true, the error should show the last requests."""
+    """When `server.wait_until` times out, its TimeoutError should list the last requests that the fake server received."""
     await http("GET", "/version")
     with pytest.raises(TimeoutError, match="/version"):
         await server.wait_until(lambda: False, timeout=5)
@@ -297,7 +303,9 @@ async def test_kubectl_works(server: FakeApiServer, tmp_path: Path):
 
 
 async def test_missing_kind_is_guessed_from_the_plural(http: Http, server: FakeApiServer):
-    """When a resource has no kind, one should be guessed from its plural."""
+    """When a resource is added to the fake server without a kind, the kind should be derived from the plural, such as
+    `Node` from `nodes`.
+    """
     server.add_resource(Resource("", "v1", "nodes", namespaced=False))
     assert server.create(Resource("", "v1", "nodes", namespaced=False), {"metadata": {"name": "n"}})["kind"] == "Node"
     assert CLUSTERS.kind == "Cluster"
@@ -356,7 +364,9 @@ def test_server_restarts_on_a_loop_without_remove_reader(monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize("iterations", range(6))
 async def test_stop_during_an_accept_logs_nothing(iterations: int, caplog: pytest.LogCaptureFixture) -> None:
-    """When the server stops at any stage of accepting a connection, it should cut it, and asyncio should log nothing."""
+    """When the fake server stops at any stage of accepting a TCP connection, the connection should be closed, and
+    asyncio should log nothing.
+    """
     async with FakeApiServer() as server:
         with socket.create_connection(("127.0.0.1", int(server.url.rpartition(":")[2])), timeout=60) as client:
             for _ in range(iterations):

@@ -110,7 +110,9 @@ async def test_server_limits_an_endless_watch(server: FakeApiServer, http: Http)
 
 
 async def test_compacted_version_gets_410(server: FakeApiServer, http: Http):
-    """When a watch starts from a compacted version, it should get HTTP 410, or an event with `expired_in_stream`."""
+    """When a watch starts from a compacted resourceVersion, it should get HTTP 410. With the server option
+    `expired_in_stream`, it should get HTTP 200 and an ERROR event with the 410 instead.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     server.compact()
@@ -138,7 +140,9 @@ async def test_version_from_before_a_reinstall_is_expired(server: FakeApiServer,
 
 
 async def test_compaction_expires_only_watches_that_are_behind(server: FakeApiServer, http: Http):
-    """When compaction discards an unsent event, that watch should end with 410, and other watches should continue."""
+    """When compaction discards an event that a watch has not yet been sent, that watch should end with 410. Watches
+    that have missed nothing should continue.
+    """
     async with (
         http.watch(resourceVersion="1", timeoutSeconds="9") as widgets,
         http.watch("/apis/example.test/v1/clusters", resourceVersion="1", timeoutSeconds="9") as clusters,
@@ -179,14 +183,18 @@ async def test_streaming_list_sends_objects_then_the_end_bookmark(server: FakeAp
     ],
 )
 async def test_inconsistent_streaming_list_options_are_rejected(http: Http, query: dict[str, str], message: str):
-    """When the options of a streaming list do not fit together, it should be 422 with the reason."""
+    """When a watch sets only one of `sendInitialEvents` and `resourceVersionMatch`, the fake server should reject it
+    with a 422 that explains why.
+    """
     async with http.watch(**query) as answer:
         assert answer.status == 422
         assert message in (await answer.json())["message"]
 
 
 async def test_streaming_lists_can_be_rejected_or_left_unmarked(server: FakeApiServer, http: Http):
-    """When `streaming_lists` is "refused" or "unmarked", the server should send 422 or omit the end bookmark."""
+    """When the server option `streaming_lists` is "refused", a watch with `sendInitialEvents` should get 422. With
+    "unmarked", the watch should never get the initial-events-end bookmark.
+    """
     server.watch_rules.streaming_lists = "refused"
     async with http.watch(**STREAM) as answer:
         assert answer.status == 422
@@ -214,7 +222,9 @@ async def test_non_numeric_version_gets_500(http: Http):
 
 
 async def test_dropped_events_reach_no_watch(server: FakeApiServer, http: Http):
-    """When an object changes inside `drop_events`, a LIST should show the change, but no watch should send it."""
+    """When a test changes an object inside a `with server.drop_events()` block, a LIST should show the change, but no
+    watch should send it.
+    """
     server.create(WIDGETS, widget("a"))
     async with http.watch(resourceVersion="1", timeoutSeconds="5") as answer:
         with server.drop_events():
@@ -229,8 +239,8 @@ async def test_dropped_events_reach_no_watch(server: FakeApiServer, http: Http):
 
 
 async def test_restore_silences_watches_from_later_versions(server: FakeApiServer, http: Http):
-    """When etcd is restored, open watches should break, and a watch from a later version should get no events until the
-    server has reached that version.
+    """When `server.restore` simulates an etcd restore, open watches should break. A new watch from a resourceVersion
+    newer than the backup should get no events until the server passes that version again.
     """
     server.create(WIDGETS, widget("a", n=1))
     back = server.resource_version
@@ -251,7 +261,9 @@ async def test_restore_silences_watches_from_later_versions(server: FakeApiServe
 
 
 async def test_raw_bytes_are_sent_unchanged_in_events(server: FakeApiServer, http: Http):
-    """When raw bytes are stored, the event should carry them untouched, and a later repair should replace them."""
+    """When `server.put_raw` stores malformed JSON as an object, the ADDED event should contain those exact bytes.
+    Overwriting them with valid JSON should send MODIFIED.
+    """
     async with http.watch(resourceVersion="1", timeoutSeconds="5") as answer:
         server.put_raw(WIDGETS, "a", b'{"metadata":{"name":"\xfe"}, "spec":01}', namespace="team-a")
         assert await answer.content.readline() == b'{"type":"ADDED","object":{"metadata":{"name":"\xfe"}, "spec":01}}\n'
@@ -260,7 +272,9 @@ async def test_raw_bytes_are_sent_unchanged_in_events(server: FakeApiServer, htt
 
 
 async def test_watch_controls_affect_only_the_given_resource(server: FakeApiServer, http: Http):
-    """When a test writes to or expires the watches of one resource, those of other resources should stay open."""
+    """When a test calls `send_to_watches` and `expire_watches` for one resource, watches of other resources should
+    receive nothing and stay open.
+    """
     async with (
         http.watch(resourceVersion="1", timeoutSeconds="99") as one,
         http.watch("/apis/example.test/v1/clusters", resourceVersion="1", timeoutSeconds="99") as other,
@@ -316,7 +330,9 @@ async def test_initial_events_can_be_turned_off(server: FakeApiServer, http: Htt
 
 
 async def test_resource_added_after_the_restored_version_can_be_watched(server: FakeApiServer, http: Http):
-    """When a restore goes back to before a resource was added, a new watch of that resource should not expire."""
+    """When `server.restore` rolls back to a resourceVersion from before a resource was registered, a watch of that
+    resource from that version should work instead of getting 410.
+    """
     server.remove_resource(WIDGETS)
     server.create(CLUSTERS, {"metadata": {"name": "c"}})
     server.add_resource(WIDGETS)

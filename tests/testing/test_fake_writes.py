@@ -33,7 +33,9 @@ async def test_create_sets_metadata_and_drops_the_status(server: FakeApiServer, 
 
 
 async def test_direct_writes_store_the_status(server: FakeApiServer):
-    """When a test writes an object through a method of the server, its status should be stored too."""
+    """When a test bypasses HTTP with `server.create`, `server.update` or `server.patch`, the fake server should store
+    the object's status too.
+    """
     pod = server.create(PODS, {"metadata": {"name": "p"}, "status": {"phase": "Running"}})
     assert pod["status"] == {"phase": "Running"}
     pod = server.update(PODS, pod | {"status": {"phase": "Failed"}})
@@ -349,7 +351,9 @@ async def test_dry_run_stores_nothing(server: FakeApiServer, http: Http):
 
 
 async def test_validator_applies_to_all_writes_except_put_raw(server: FakeApiServer, http: Http):
-    """When a resource has a validator, invalid objects should be rejected with 422, except by `put_raw`."""
+    """When a resource is added with a `validate` callback, writes that fail it should be rejected with 422.
+    `server.put_raw`, which stores raw bytes, should bypass the callback.
+    """
     gadgets = Resource("example.test", "v1", "gadgets", kind="Gadget")
     server.add_resource(gadgets, validate=lambda obj: [("spec.n", "must be small")] if obj["spec"]["n"] > 9 else [])
     obj = {"apiVersion": "example.test/v1", "kind": "Gadget", "metadata": {"name": "g"}, "spec": {"n": 1}}
@@ -381,7 +385,9 @@ async def test_unsupported_method_gets_405(server: FakeApiServer, http: Http):
 
 
 async def test_all_resources_share_one_version_counter(server: FakeApiServer):
-    """When different resources are written, all versions should come from one counter that a test can set forward."""
+    """When objects of different kinds are written, their resourceVersions should come from one counter. A test should
+    be able to set `server.resource_version` forward but not back.
+    """
     versions = [
         server.create(WIDGETS, widget("a"))["metadata"]["resourceVersion"],
         server.create(CLUSTERS, {"metadata": {"name": "c"}})["metadata"]["resourceVersion"],
@@ -449,7 +455,9 @@ async def test_immutable_config_map_rejects_data_changes(server: FakeApiServer, 
 async def test_propagation_policy_adds_the_garbage_collectors_finalizer(
     server: FakeApiServer, http: Http, policy: str, finalizer: str
 ):
-    """When a deletion is orphaning or foreground, it should add a finalizer that stays if `finish_deletions` is off."""
+    """When a DELETE has the `propagationPolicy` Orphan or Foreground, the fake server should add the garbage
+    collector's finalizer. With `server.finish_deletions = False`, the object should then stay terminating.
+    """
     for name, finish in (("a", True), ("b", False)):
         server.finish_deletions = finish
         server.create(WIDGETS, widget(name))
@@ -483,7 +491,9 @@ async def test_terminating_namespace_rejects_only_new_objects(server: FakeApiSer
     ],
 )
 async def test_malformed_metadata_is_always_rejected(server: FakeApiServer, http: Http, meta: dict):
-    """When metadata is malformed, it should be rejected both over HTTP and in a direct call."""
+    """When metadata is malformed, such as a label value of 64 characters, both a POST and a `server.create` call should
+    fail with 422.
+    """
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == 422
     with pytest.raises(StatusError, match=f"422 .*metadata.{min(meta)}"):
@@ -539,7 +549,9 @@ def test_kind_and_scope_are_derived_from_the_resource_name(name: str, kind: str,
 async def test_guessed_kind_accepts_any_capitalization(
     server: FakeApiServer, http: Http, given: str, sent: str, status: int
 ):
-    """When the kind was guessed from the plural, a patch that capitalizes it differently should be accepted."""
+    """When the fake server had to guess the kind from the plural `nodepools`, it should accept a patch with `kind:
+    NodePool`, although its guess is capitalized differently.
+    """
     pools = Resource("example.test", "v1", "nodepools", kind=given)
     server.add_resource(pools)
     server.create(pools, {"metadata": {"name": "a"}})
@@ -589,7 +601,9 @@ def test_deeply_nested_object_can_be_updated():
 
 @pytest.mark.parametrize("time", ["2026-01-01T12:00+02:00", "2026-01-01T10:00"])
 def test_timestamps_are_in_utc(time: str):
-    """When `now` returns a time with an offset, it should be converted to UTC. A naive time counts as UTC."""
+    """When the clock passed to `FakeCluster` returns a time with a UTC offset, `creationTimestamp` should be converted
+    to UTC. A naive datetime should count as UTC.
+    """
     cluster = FakeCluster([WIDGETS], now=lambda: datetime.fromisoformat(time))
     assert cluster.create(WIDGETS, widget("a"))["metadata"]["creationTimestamp"] == "2026-01-01T10:00:00Z"
 
@@ -604,7 +618,9 @@ async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServ
 
 
 async def test_merge_patch_may_be_any_mapping(server: FakeApiServer):
-    """When a direct patch is a Mapping but not a dict, it should be merged like a dict."""
+    """When `server.patch` is given a Mapping that is not a dict, such as a MappingProxyType, it should treat it as a
+    merge patch.
+    """
     server.create(WIDGETS, widget("a", size=1))
     patched = server.patch(WIDGETS, "a", MappingProxyType({"spec": {"more": 2}}), namespace="team-a")
     assert patched["spec"] == {"size": 1, "more": 2}

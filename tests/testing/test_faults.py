@@ -71,7 +71,9 @@ async def test_rule_applies_only_if_all_criteria_match(server: FakeApiServer, ht
 
 
 async def test_status_answer_sends_a_kubernetes_status(server: FakeApiServer, http: Http):
-    """When `status_answer` rejects a request, it should send the given Status, Retry-After header and indentation."""
+    """When a test injects an error with `faults.status_answer`, the client should receive a Kubernetes Status with the
+    given code, reason and Retry-After header, indented if `pretty=True`.
+    """
     answer = faults.status_answer(504, "Timeout", "late", causes=[{"message": "x"}], retry_after=3, pretty=True)
     server.faults.add(GET_LIST, answer)
     async with http.session.get(PATH) as got:
@@ -91,7 +93,9 @@ async def test_status_answer_sends_a_kubernetes_status(server: FakeApiServer, ht
 
 
 async def test_script_sends_each_step_on_time(server: FakeApiServer, http: Http):
-    """When a `Script` responds, it should send each step at its time and then end cleanly."""
+    """When a response is scripted with `faults.Script` as one line, a 60 s pause and another line, the client should
+    receive the lines 60 s apart, followed by a clean end of the body.
+    """
     server.faults.add(GET_WATCH, faults.Script(b"one\n", faults.Wait(60), b"two\n", headers={"X-A": "b"}))
     async with http.watch() as answer:
         assert answer.headers["X-A"] == "b"
@@ -101,7 +105,7 @@ async def test_script_sends_each_step_on_time(server: FakeApiServer, http: Http)
 
 
 async def test_empty_script_sends_an_empty_200(server: FakeApiServer, http: Http):
-    """When a `Script` has no steps, it should send a 200 response with an empty body that ends cleanly."""
+    """When a response is replaced by an empty `faults.Script()`, the client should receive a 200 with an empty body."""
     server.faults.add(GET_WATCH, faults.Script())
     async with http.watch() as answer:
         assert (answer.status, await answer.read()) == (200, b"")
@@ -109,7 +113,9 @@ async def test_empty_script_sends_an_empty_200(server: FakeApiServer, http: Http
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
 async def test_script_can_break_off_within_a_line(server: FakeApiServer, http: Http, end: End):
-    """When a script ends in the middle of a line, the client should get the bytes and then an error."""
+    """When a response scripted with `faults.Script` breaks the connection in the middle of a JSON line, the client
+    should receive the partial line and then an error.
+    """
     server.faults.add(GET_WATCH, faults.Script(b'{"type":', faults.Wait(1), end))
     async with http.watch() as answer:
         assert await answer.content.readany() == b'{"type":'
@@ -118,7 +124,9 @@ async def test_script_can_break_off_within_a_line(server: FakeApiServer, http: H
 
 
 async def test_stalled_body_stays_silent_until_the_client_leaves(server: FakeApiServer, http: Http):
-    """When a body stalls, the server should send nothing more, and release the connection once the client closes it."""
+    """When `faults.Cut` stalls a response after 10 bytes, the fake server should send nothing more, and release the
+    connection once the client closes it.
+    """
     server.faults.add(GET_LIST, faults.Cut(after_bytes=10, then=End.STALL))
     async with http.session.get(PATH) as answer:
         assert await answer.content.readexactly(10) == b'{"apiVersi'
@@ -129,14 +137,18 @@ async def test_stalled_body_stays_silent_until_the_client_leaves(server: FakeApi
 
 @pytest.mark.parametrize(("end", "error"), [(End.RESET, OSError), (End.DROP, aiohttp.ServerDisconnectedError)])
 async def test_no_answer_can_break_the_connection(server: FakeApiServer, http: Http, end: End, error: type[Exception]):
-    """When `NoAnswer` resets or drops the connection, the client should get a connection error."""
+    """When `faults.NoAnswer` makes the fake server reset or drop the connection instead of responding, the client
+    should get a connection error.
+    """
     server.faults.add(GET_LIST, faults.NoAnswer(end), times=None)
     with pytest.raises(error):
         await http.session.get(PATH)
 
 
 async def test_no_answer_makes_the_client_time_out(server: FakeApiServer, http: Http):
-    """When `NoAnswer` stalls, the client should time out, and the request should be recorded without a status."""
+    """When `faults.NoAnswer` keeps the fake server from responding, the client should time out, and the request should
+    be recorded without an HTTP status.
+    """
     server.faults.add(GET_LIST, faults.NoAnswer())
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(http.session.get(PATH), 65)
@@ -166,7 +178,9 @@ async def test_cut_after_lines_sends_exactly_those_events(server: FakeApiServer,
 
 
 async def test_cut_after_bytes_truncates_an_event(server: FakeApiServer, http: Http):
-    """When a watch is cut after a number of bytes and closed cleanly, its last line should be truncated."""
+    """When `faults.Cut(after_bytes=30)` ends a watch response cleanly, the client should receive only the first 30
+    bytes of the event.
+    """
     server.create(WIDGETS, widget("a"))
     server.faults.add(GET_WATCH, faults.Cut(after_bytes=30, then=End.CLOSE))
     async with http.watch(resourceVersion="1") as answer:
@@ -174,7 +188,9 @@ async def test_cut_after_bytes_truncates_an_event(server: FakeApiServer, http: H
 
 
 async def test_drip_sends_the_whole_body_at_the_given_rate(server: FakeApiServer, http: Http):
-    """When `Drip` has a rate, the whole body should arrive byte by byte at that rate."""
+    """When a response is slowed with `faults.Drip(bytes_per_second=10)`, the whole body should arrive byte by byte at
+    that rate.
+    """
     server.create(WIDGETS, widget("a", tier="日本語"))
     _, expected = await http("GET", PATH)
     server.faults.add(GET_LIST, faults.Drip(bytes_per_second=10))
@@ -188,7 +204,9 @@ async def test_drip_sends_the_whole_body_at_the_given_rate(server: FakeApiServer
 
 
 async def test_drip_without_a_rate_takes_no_time(server: FakeApiServer, http: Http):
-    """When `Drip` has only a chunk size, the whole body should arrive without delay."""
+    """When `faults.Drip(chunk=7)` splits a response into small chunks without a rate limit, the whole body should
+    arrive without delay.
+    """
     server.faults.add(GET_LIST, faults.Drip(chunk=7))
     async with http.session.get(PATH) as answer:
         chunks = [piece async for piece, _ in answer.content.iter_chunks()]
@@ -197,7 +215,9 @@ async def test_drip_without_a_rate_takes_no_time(server: FakeApiServer, http: Ht
 
 
 async def test_inject_inserts_bytes_after_the_given_line(server: FakeApiServer, http: Http):
-    """When bytes are injected, they should follow the given line, and the other lines should still arrive."""
+    """When `faults.Inject(data, after_lines=1)` is added to a watch, the data should arrive after the first event, and
+    no event should be lost.
+    """
     for name in "ab":
         server.create(WIDGETS, widget(name))
     server.faults.add(GET_WATCH, faults.Inject(b"\xff\xfe\n", after_lines=1))
@@ -209,7 +229,9 @@ async def test_inject_inserts_bytes_after_the_given_line(server: FakeApiServer, 
 
 
 async def test_drop_events_omits_only_matching_events(server: FakeApiServer, http: Http):
-    """When events are dropped on the wire, only the chosen lines should be missing."""
+    """When `faults.DropEvents` is added to a watch with a predicate, the client should receive every event except those
+    that match the predicate.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     server.faults.add(GET_WATCH, faults.DropEvents(lambda line: b'"name":"b"' in line))
@@ -225,8 +247,9 @@ async def test_delay_postpones_the_normal_response(server: FakeApiServer, http: 
 
 
 async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
-    """When one watch has the faults `Delay`, `DropEvents` and `Cut`, all three should take effect, each acting on the
-    output of the next. `Cut` therefore also counts the event that is then dropped.
+    """When one watch is given the faults `Delay`, `DropEvents` and `Cut`, they should nest like middleware, with `Cut`
+    innermost. Cutting after two events and dropping the first should therefore deliver only the second, after the
+    delay.
     """
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -242,7 +265,9 @@ async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
 
 
 async def test_any_function_is_a_fault(server: FakeApiServer, http: Http):
-    """When an async function is used as a fault, it should be able to inspect the request and pass it on."""
+    """When a plain async function is passed to `server.faults.add`, it should work like middleware: inspect the
+    request, and call `proceed` for the normal response.
+    """
     seen = []
 
     async def mine(exchange: faults.Exchange, proceed) -> None:
@@ -259,7 +284,9 @@ async def test_any_function_is_a_fault(server: FakeApiServer, http: Http):
 async def test_exception_in_a_fault_is_logged_and_sent_as_500(
     server: FakeApiServer, http: Http, caplog: pytest.LogCaptureFixture
 ):
-    """When a fault raises, the client should get a 500 that names it, and the log its traceback."""
+    """When a fault injection callback raises, the client should get a 500 with the exception's message, and the
+    exception should be logged.
+    """
 
     async def broken(_exchange, _proceed) -> None:
         raise LookupError("oops")

@@ -51,13 +51,17 @@ def source() -> FakeListerWatcher:
 
 
 def test_fake_implements_lister_watcher(source: FakeListerWatcher):
-    """When the fake is used as a `ListerWatcher`, it should report its resource."""
+    """When `FakeListerWatcher` is used through the `ListerWatcher` interface, its `resource` attribute should be the
+    resource that it was created for.
+    """
     seam: ListerWatcher[KubeObject] = source
     assert seam.resource == WIDGETS
 
 
 async def test_list_returns_items_and_records_the_call(source: FakeListerWatcher):
-    """When objects are listed, each item should have its key, UID, version and labels, and the call be recorded."""
+    """When `FakeListerWatcher.list` is called, each item should have its `namespace/name` key, UID, resourceVersion and
+    labels. The call should be recorded in `calls`.
+    """
     made = source.create("a", {"n": 1}, namespace="team-a", labels={"x": "y"})
     options = ListOptions(resource_version="0")
     page = await source.list(options)
@@ -168,7 +172,9 @@ async def test_bookmarks_are_sent_periodically_and_on_request():
 
 
 async def test_queued_errors_are_raised_in_order(source: FakeListerWatcher):
-    """When errors are queued, the next calls should raise them in order, one each."""
+    """When a test queues errors with `fail_lists` or `fail_watches`, the next list or watch calls of
+    `FakeListerWatcher` should raise them in order, one per call.
+    """
     source.fail_lists(ApiError("no", status=500), None, OSError("refused"))
     source.fail_watches(ApiError("no", status=429))
     with pytest.raises(ApiError, match="500"):
@@ -186,7 +192,9 @@ async def test_queued_errors_are_raised_in_order(source: FakeListerWatcher):
 
 
 async def test_dropped_watch_ends_after_its_pending_events(source: FakeListerWatcher):
-    """When a watch is dropped, it should deliver its pending events, and then end cleanly or raise the given error."""
+    """When a test calls `FakeListerWatcher.drop_watches`, an open watch should deliver its pending events and then end.
+    If the test passed an exception, the watch should raise it.
+    """
     async with source.watch(WatchOptions(resource_version="1")) as events:
         source.create("a")
         source.drop_watches()
@@ -213,8 +221,8 @@ async def test_compaction_expires_older_watches(source: FakeListerWatcher):
 
 
 async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: FakeListerWatcher):
-    """When an object has no name, `FakeListerWatcher` should only count it as `unidentifiable`. When the `withhold`
-    callback quarantines an object, a `Withheld` placeholder should be delivered in its place.
+    """When an object has no name, `FakeListerWatcher.list` should omit it and count it in `unidentifiable`. When the
+    test's `withhold` callback declares an object invalid, a `Withheld` placeholder should be delivered in its place.
     """
     source.create("a")
     source.create("b")
@@ -250,7 +258,7 @@ async def test_cluster_scoped_keys_are_plain_names():
 
 
 async def test_cancelling_a_reader_closes_its_watch(source: FakeListerWatcher):
-    """When a reader is cancelled, its watch should be gone at once."""
+    """When a task that is reading a `FakeListerWatcher` watch is cancelled, the watch should close immediately."""
 
     async def reader() -> None:
         async with source.watch(WatchOptions(resource_version="1")) as events:
@@ -324,7 +332,9 @@ async def test_writes_default_to_the_namespace_of_the_source() -> None:
 
 
 async def test_periodic_bookmark_skips_no_change():
-    """When an object changes while the reader is busy and a bookmark is due, it should still be delivered."""
+    """When an object is created while a watch's consumer is busy and a periodic bookmark is overdue, the watch should
+    deliver the bookmark and then the new object.
+    """
     source = FakeListerWatcher(WIDGETS, bookmark_period=5)
     source.create("a")
     async with source.watch(WatchOptions(resource_version="1", timeout=9)) as events:

@@ -34,7 +34,7 @@ def test_import_loads_no_unneeded_module(statement: str, absent: list[str]):
 
 @pytest.mark.parametrize("name", informer.testing.__all__)
 def test_every_public_name_exists_and_is_documented(name: str):
-    """When a public name is asked for, it should be found, and documented unless it is an alias of a type."""
+    """When a name is in `informer.testing.__all__`, it should exist and have a docstring, unless it is a type alias."""
     assert name == "SubresourceHandler" or getattr(informer.testing, name).__doc__
     assert getattr(informer.testing, name) is not None
 

@@ -64,14 +64,18 @@ def test_watch_controls_work_from_another_thread(threaded):
 
 
 def test_stateful_methods_run_in_the_serving_thread():
-    """When a public method touches the server's state, it should be decorated to run in the serving thread."""
+    """When a public method of `FakeApiServer` accesses the server's state, it should have the decorator that runs it in
+    the server's background thread.
+    """
     methods = inspect.getmembers(FakeApiServer, inspect.isfunction)
     direct = {name for name, method in methods if name[0] != "_" and not hasattr(method, "__wrapped__")}
     assert direct == {"api_client", "kubeconfig", "table"}
 
 
 def test_errors_reach_the_caller(threaded):
-    """When a method fails in the serving thread, the caller should get the same exception."""
+    """When a method of `FakeApiServer` raises in the server's background thread, the calling thread should get the same
+    exception.
+    """
     with pytest.raises(StatusError, match="not found"):
         threaded.get(CONFIG_MAPS, "missing")
     with pytest.raises(ValueError, match="use restore"):
@@ -79,7 +83,9 @@ def test_errors_reach_the_caller(threaded):
 
 
 def test_fault_can_call_the_server_without_deadlock(threaded):
-    """When a fault calls a method of the server, it should not wait for its own thread."""
+    """When a fault injection callback, which runs in the server's background thread, calls `server.create`, it should
+    not deadlock.
+    """
 
     async def fault(_exchange, proceed):
         threaded.create(CONFIG_MAPS, named("by-fault"))
@@ -100,7 +106,9 @@ def test_removing_a_rule_during_a_request_skips_no_other(threaded):
 
 
 def test_coroutines_can_be_awaited_on_another_loop(threaded):
-    """When a blocking test runs `stop`, `start` and `wait_until` on loops of its own, they should act on the server."""
+    """When `FakeApiServer` runs in a background thread, a synchronous test should be able to call its `stop`, `start`
+    and `wait_until` coroutines with `asyncio.run`.
+    """
     asyncio.run(threaded.stop())
     with pytest.raises(ConnectionRefusedError):
         status_of_a_list(threaded)
@@ -113,7 +121,9 @@ def test_coroutines_can_be_awaited_on_another_loop(threaded):
 
 
 def test_informer_on_another_loop_sees_direct_writes(threaded):
-    """When an informer runs on another event loop, it should see what the test writes."""
+    """When `FakeApiServer` runs in a background thread, an informer on another event loop should see the objects that
+    the test writes through the server's methods.
+    """
 
     async def main():
         async with threaded.api_client() as api, InformerFactory(api) as factory:
@@ -126,7 +136,9 @@ def test_informer_on_another_loop_sees_direct_writes(threaded):
 
 
 def test_exit_stops_the_thread_and_allows_reuse():
-    """When the block ends with an open watch, no thread should remain, and the server should be usable again."""
+    """When a `with server:` block exits while a watch is open, the server's background thread should stop, and the
+    server should be usable in another `with` block.
+    """
     before, server = set(threading.enumerate()), FakeApiServer([CONFIG_MAPS])
     for name in ("first", "second"):
         with server:
@@ -140,7 +152,7 @@ def test_exit_stops_the_thread_and_allows_reuse():
 
 
 def test_failed_start_leaves_no_thread(threaded):
-    """When the port is taken or the server is running, `with` should raise and leave no thread."""
+    """When `with server:` fails because the port is taken or the server is already running, it should leak no thread."""
     before = set(threading.enumerate())
     with pytest.raises(OSError, match="bind"), FakeApiServer(port=int(threaded.url.rpartition(":")[2])):
         pass
@@ -151,14 +163,18 @@ def test_failed_start_leaves_no_thread(threaded):
 
 
 def test_in_memory_source_rejects_a_threaded_server(threaded):
-    """When a FakeListerWatcher reads from a server in a thread, it should raise instead of missing events."""
+    """When a `FakeListerWatcher` is backed by a `FakeApiServer` that runs in another thread, `list` should raise
+    RuntimeError, because events could be missed across threads.
+    """
     threaded.add_resource(PODS)
     with pytest.raises(RuntimeError, match="serves from a thread"):
         asyncio.run(FakeListerWatcher(PODS, cluster=threaded).list(ListOptions()))
 
 
 def test_wait_until_polls_on_a_threaded_server(threaded):
-    """When a condition becomes true without any request, it should still end the wait."""
+    """When `FakeApiServer` runs in a background thread, `wait_until` should poll its predicate, and return once the
+    predicate is true even if no request arrives.
+    """
     answers = iter([False, False, True])
     asyncio.run(threaded.wait_until(lambda: next(answers)))
     assert list(answers) == []

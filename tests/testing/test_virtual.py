@@ -64,7 +64,9 @@ async def test_timeouts_and_clock_share_one_time():
 
 
 async def test_wall_clock_moves_with_the_loop():
-    """When virtual time passes, the wall clock should move by as much; shifting it must not move the loop."""
+    """When a task sleeps for 90 virtual seconds, the datetime from `VirtualClock` should advance by 90 s. `clock.shift`
+    should change that datetime without changing `loop.time()`.
+    """
     clock = VirtualClock()
     await asyncio.sleep(90)
     assert clock() == now() == EPOCH + timedelta(seconds=90)
@@ -145,7 +147,9 @@ async def test_time_stands_still_for_a_cancelled_waiter_until_the_thread_is_done
 
 
 async def test_time_may_pass_a_blocked_thread_on_request():
-    """When wait_for_threads is off, a blocked thread should not stop the clock."""
+    """When `loop.wait_for_threads` is False, virtual time should advance even while an `asyncio.to_thread` call is
+    blocked.
+    """
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
     release = threading.Event()
@@ -200,7 +204,9 @@ def test_deadlock_is_seen_with_an_idle_server():
 
 
 def test_hung_executor_job_raises_deadlock_error():
-    """When an executor job hangs longer than the limit, it should raise and say how to let time pass."""
+    """When an `asyncio.to_thread` call blocks for longer than `job_limit`, `VirtualTimeLoop` should raise a
+    DeadlockError that mentions the `wait_for_threads` option.
+    """
     release = threading.Event()
 
     async def main() -> None:
@@ -275,7 +281,9 @@ class SlowKernel(selectors.DefaultSelector):
     ids=["socket with news", "silent socket", "no socket"],
 )
 def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str], events: list[str], passed: float):
-    """When sockets are open, the loop should wait briefly for I/O before its clock jumps, and otherwise not."""
+    """When sockets are open, `VirtualTimeLoop` should wait briefly for real I/O before it advances virtual time to the
+    next timer. Without sockets, it should advance at once.
+    """
     loop, kernel = VirtualTimeLoop(), SlowKernel()
     kernel.files, kernel.news = files, news
     try:
