@@ -232,7 +232,9 @@ def test_wrong_kind_or_argument_raises() -> None:
 
 
 def test_failed_workload_points_to_its_pods() -> None:
-    """When a Job or a rollout has failed, the error should name the failed indexes and the command that shows the pods."""
+    """When `job_succeeded` or `rolled_out` is given a failed workload, its WaitError should include a `kubectl describe
+    pods` command for that workload. For an indexed Job, it should also list the failed indexes.
+    """
     spec = {**WORKLOAD, "selector": {"matchLabels": {"app": "web"}}}
     with pytest.raises(WaitError, match=r"failed indexes are 1,3-5; .*`kubectl describe pods -n shop -l app=web`"):
         job_succeeded(made("Job", spec, {**FAILED, "failedIndexes": "1,3-5"}))

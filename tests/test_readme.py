@@ -38,7 +38,9 @@ async def test_example_quarantines_pools_and_logs_the_documented_line(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    """When one pool is invalid and one is known to be bad, it should quarantine both, and log what the README shows."""
+    """When one NodePool is invalid and another is listed by name as known to be bad, the README's example should
+    quarantine both (hide them from the lister) and log the line that the README shows.
+    """
     async with FakeApiServer([NODEPOOLS]) as server:
         monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
         for name, timeout in (("pool-a", "1"), ("pool-b", "10m"), ("pool-c", "10m")):

@@ -235,8 +235,8 @@ def test_a_part_is_measured_and_the_others_are_kept(tmp_path: Path, monkeypatch:
 
 @pytest.mark.parametrize("form", [PODS, PODS_METADATA, WORKLOADS])
 def test_generated_objects_parse_and_have_equal_size(form: Any):
-    """When an object is generated from a number, it should have that number's name and UID, and the same size as all
-    others.
+    """When the benchmark generates its Nth test object, the JSON should parse, have the name and UID derived from N,
+    and have the same byte size for every N.
     """
     for number in (0, 7, 499_999):
         obj = KubeObject.parse(form.item.fill(number, FIRST_VERSION))

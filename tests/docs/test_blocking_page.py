@@ -64,7 +64,9 @@ except KeyboardInterrupt:
 
 @pytest.mark.long
 def test_change_loop_prints_pods_until_ctrl_c(server):
-    """When a script iterates over changes, it should print the existing pod and a new one until Ctrl-C."""
+    """When a synchronous script iterates over a pod informer's changes, it should print the existing pod and then a
+    newly created one, and stop on Ctrl-C.
+    """
     with running(PRINT_NEW_PODS) as process:
         assert process.stdout.readline() == "1 pods\n"
         assert process.stdout.readline() == "added: shop/web-1\n"
@@ -75,7 +77,7 @@ def test_change_loop_prints_pods_until_ctrl_c(server):
 
 @pytest.mark.long
 def test_first_program_prints_the_node_of_each_pod(server):
-    """When the first program runs, it should print each pod's node from the official client's class."""
+    """When `print_nodes` from docs/blocking.md runs, it should print the name and the node of each pod."""
     pytest.importorskip("kubernetes")
     with running(source("blocking", "print_nodes", "print_nodes()")) as process:
         assert process.stdout.read() == "web-1 one\n"
@@ -132,7 +134,9 @@ def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
 
 
 def test_failed_drain_undoes_only_its_own_cordon(server, client):
-    """When a drain fails, it should undo its own cordon and leave that of someone else."""
+    """When the drain in `drain_or_undo` from docs/blocking.md fails, the function should uncordon the node that it
+    cordoned, but not a node that was already cordoned.
+    """
     server.create(NODES, {"metadata": {"name": "one"}, "spec": {}})
     server.create(NODES, {"metadata": {"name": "two"}, "spec": {"unschedulable": True}})
     with pytest.raises(DrainError, match="web-1"):
@@ -141,7 +145,9 @@ def test_failed_drain_undoes_only_its_own_cordon(server, client):
 
 
 def test_wsgi_application_responds_from_the_cache(server, client, monkeypatch):
-    """When `post_worker_init` has run, it should serve requests from the cache."""
+    """When gunicorn's `post_worker_init` hook has started the informer, the WSGI application in docs/blocking.md should
+    respond from the cache without another LIST.
+    """
     server.create(NAMESPACES, {"metadata": {"name": "shop"}})
     monkeypatch.setattr(blocking, "connect", lambda: client)
     names = program("blocking", "application")

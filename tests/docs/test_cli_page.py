@@ -103,7 +103,9 @@ async def test_scan_exit_codes_match_the_table(shell: Shell) -> None:
 
 @pytest.mark.long
 async def test_gate_stops_the_pipeline_and_writes_a_report(shell: Shell) -> None:
-    """When the page's CI gate finds an invalid object, it should write a report and stop the script."""
+    """When the CI script in docs/cli.md finds an invalid object, it should write report.json and exit with 1 before any
+    later command runs.
+    """
     pytest.importorskip("jsonschema")
     (shell.directory / "new").mkdir()
     (shell.directory / "new" / "nodepools.crd.yaml").write_text(json.dumps(CRD))
@@ -136,7 +138,9 @@ async def test_watch_prints_the_documented_output(shell: Shell) -> None:
 
 
 async def test_printed_rules_contain_a_policy_and_its_binding(shell: Shell) -> None:
-    """When the page's command prints rules, it should include a ValidatingAdmissionPolicy and its binding."""
+    """When the `--print-rules` example in docs/cli.md runs, its output should include a ValidatingAdmissionPolicy and
+    its binding.
+    """
     code, out = await shell.command(RULES)
     assert code == 0
     kinds = [part.get("kind") for part in yaml.safe_load_all(out) if part]
@@ -167,7 +171,9 @@ async def test_scan_report_has_the_documented_fields(shell: Shell) -> None:
 async def test_drain_prints_the_documented_warning_and_fields(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the page's drains run, they should print the documented warning and JSON fields."""
+    """When the `kube-informer drain` examples in docs/cli.md run on a node whose volume stays attached, they should
+    print the documented warning and JSON fields.
+    """
     async with Simulation() as server:
         for node in ("node-1", "node-2"):
             server.create(NODES, {"metadata": {"name": node}})

@@ -44,7 +44,9 @@ async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> Non
 
 
 async def test_pruning_raises_404_if_the_crd_was_deleted() -> None:
-    """When a CRD has been deleted, it should raise the 404 that the page says to catch, with or without discovery."""
+    """When a CRD has been deleted, `context.resource_for` and `context.delete` should both raise a 404 for its kind,
+    which docs/howto/create.md tells readers to catch.
+    """
     async with FakeApiServer([WEBSITES, EVENTS, CUSTOM_RESOURCE_DEFINITIONS], install_crds=True) as server:
         server.create(WEBSITES, website())
         definition = server.create(CUSTOM_RESOURCE_DEFINITIONS, crd())

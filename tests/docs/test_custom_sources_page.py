@@ -79,8 +79,8 @@ async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
 
 
 async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
-    """When one transaction changes several hosts in an external inventory and the connection breaks after each
-    transaction, the guide's `hosts_source` should lose no change, and delete handlers should receive complete objects.
+    """When an informer watches an external database through the guide's `hosts_source`, and the connection breaks after
+    every multi-row transaction, no change should be lost. Delete handlers should receive complete objects.
     """
     inventory, deleted = Inventory(), []
     inventory.breaks_after_each_transaction = True

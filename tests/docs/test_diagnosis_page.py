@@ -43,7 +43,9 @@ def test_quoted_output_exists_in_the_source() -> None:
 
 @pytest.mark.long
 async def test_piped_log_produces_the_documented_output(shell: Shell) -> None:
-    """When a controller's log is piped in as the page and the runbook say, it should print the page's first output."""
+    """When a controller's log with a decoding error is piped into `kube-informer scan`, as docs/diagnosis.md and
+    docs/on-call.md show, the output should equal the example in docs/diagnosis.md.
+    """
     (command,) = blocks("diagnosis", "console")
     log = """echo 'failed to list *v1beta1.NodePool: time: missing unit in duration "1"'"""
     programs = f'kubectl() {{ {log}; }}\nalias kube-informer="python -m informer"\n'

@@ -105,7 +105,9 @@ async def test_kopf_handlers_can_read_informer_caches(
 async def test_kopf_reports_caches_that_cannot_sync(
     kopf: Kopf, kubeconfig: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the caches do not become ready, kopf should say why, and still be able to end."""
+    """When an informer inside a kopf operator cannot sync because listing pods is forbidden, kopf should log the failed
+    startup handler and still be able to shut down.
+    """
     program(PAGE, "seen")
     async with FakeApiServer([PODS, NAMESPACES]) as server:
         server.kubeconfig(str(kubeconfig))
@@ -145,7 +147,9 @@ def register_publisher(kopf: Any) -> None:
 
 @pytest.mark.usefixtures("_examples")
 async def test_migration_from_kopf_keeps_the_config_map(kopf: Kopf, kubeconfig: Path) -> None:
-    """When an operator moves from kopf to the tutorial's, the ConfigMap should stay as it is."""
+    """When a kopf operator is replaced by the equivalent operator from the tutorial, the ConfigMap that kopf created
+    should keep its UID, data and owner.
+    """
     register_publisher(kopf.module)
     from tutorial import run  # type: ignore[import-not-found]  # on the path by the fixture
 

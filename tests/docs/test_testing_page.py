@@ -26,7 +26,9 @@ async def server() -> AsyncIterator[FakeApiServer]:
 
 
 async def test_pod_with_a_finalizer_delays_the_drain(server: FakeApiServer) -> None:
-    """When an evicted pod has a finalizer, it should stay Terminating and hold up a drain until that is removed."""
+    """When an evicted pod on the fake API server has a finalizer, the pod should stay Terminating and `drain` should
+    wait until the finalizer is removed.
+    """
     async with server.api_client() as api:
         draining = asyncio.create_task(drain(api, "node-1", force=True))
         await asyncio.sleep(60)
@@ -37,7 +39,9 @@ async def test_pod_with_a_finalizer_delays_the_drain(server: FakeApiServer) -> N
 
 
 async def test_pod_on_an_unreachable_node_is_unconfirmed(server: FakeApiServer) -> None:
-    """When the node of a pod with a finalizer is patched to be unreachable, it should report the pod as unconfirmed."""
+    """When an evicted pod stays Terminating on an unreachable node (Ready=Unknown), `drain` should return and list the
+    pod in `unconfirmed`, because no kubelet can confirm that it stopped.
+    """
     server.patch(NODES, "node-1", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
     async with server.api_client() as api:
         result = await drain(api, "node-1", force=True, timeout=600)
@@ -46,7 +50,7 @@ async def test_pod_on_an_unreachable_node_is_unconfirmed(server: FakeApiServer) 
 
 @pytest.mark.long
 def test_documented_blocking_test_passes() -> None:
-    """When the page's plain test runs with the official client, it should pass."""
+    """When the synchronous example test in docs/testing.md runs with the official Kubernetes client, it should pass."""
     pytest.importorskip("kubernetes")
     with FakeApiServer() as server:
         program("testing", "test_a_pod_starts")["test_a_pod_starts"](server)

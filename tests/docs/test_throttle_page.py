@@ -43,8 +43,8 @@ def test_readme_example_throttles_only_the_blocked_node():
 
 
 def test_pass_requeues_for_the_nearest_deadline():
-    """When one node's eviction raises, another's drain has timed out and a third's times out in 10 s, `one_pass` from
-    docs/throttle.md should continue with the remaining nodes and ask to be requeued within 10 s.
+    """When one node's drain will time out in 10 s, `one_pass` from docs/throttle.md should ask to be requeued within 10
+    s. Another node's exception or expired drain should not stop it from handling the remaining nodes.
     """
     attempts = []
 
@@ -87,7 +87,9 @@ def test_mixed_rejections_requeue_after_the_interval(other, order):
 
 
 def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
-    """When an eviction is rejected, the function should go on to the next pod, and skip pods that are terminating."""
+    """When an eviction is rejected, `evict` from docs/throttle.md should continue with the next pod. It should skip
+    pods that are already terminating.
+    """
     client = pytest.importorskip("kubernetes.client")
     pods = [pod(name, "node") for name in ("a", "terminating", "b")]
     for one in pods:
@@ -102,7 +104,7 @@ def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
 
 
 def test_documented_unit_test_passes(monkeypatch):
-    """When the page's own test is run against its first program, it should pass."""
+    """When the example unit test in docs/throttle.md runs against that guide's `one_pass` function, it should pass."""
     monkeypatch.setitem(sys.modules, "drains", SimpleNamespace(**program("throttle", "one_pass")))
     name = "test_a_blocked_node_is_retried_after_30_seconds"
     program("throttle", name)[name]()
@@ -120,7 +122,9 @@ async def server():
 
 
 async def test_evict_once_requeues_until_the_pdb_is_deleted(server):
-    """When a PDB blocks the pod, the function should requeue after 30 s, and evict the pod once the PDB is gone."""
+    """When a PDB blocks a pod's eviction, `evict_once` from docs/throttle.md should ask to be requeued after 30 s, and
+    evict the pod once the PDB is deleted.
+    """
     names, evictions = program("throttle", "evict_once"), FakeEvictions(server)
     names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
     async with server.api_client() as api:
@@ -132,7 +136,9 @@ async def test_evict_once_requeues_until_the_pdb_is_deleted(server):
 
 
 async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
-    """When the PDB begins to allow a disruption between two attempts, the loop should finish within two seconds."""
+    """When a PDB starts to allow a disruption between two eviction retries, `evict_all` from docs/throttle.md should
+    finish within two seconds.
+    """
     evictions = FakeEvictions(server)
     async with server.api_client() as api:
         evicting = asyncio.create_task(program("throttle", "evict_all")["evict_all"](api, ["node-1"]))

@@ -44,7 +44,9 @@ def test_code_blocks_add_up_to_the_example_file() -> None:
 
 @pytest.mark.long
 def test_documented_test_passes(tmp_path: Path) -> None:
-    """When somebody copies the test at the end and runs the page's command, it should pass."""
+    """When a reader copies the test at the end of docs/tutorial.md and runs it with the command given there, it should
+    pass.
+    """
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
     (tmp_path / "test_tutorial.py").write_text(TEST)
     command = [sys.executable, *blocks("tutorial", "sh")[-1].partition("\npython")[2].split()]
@@ -77,20 +79,22 @@ def names(server: FakeApiServer) -> list[str]:
 
 @pytest.mark.usefixtures("running")
 async def test_startup_logs_the_documented_line(caplog: pytest.LogCaptureFixture) -> None:
-    """When it starts, it should log what the page shows."""
+    """When the tutorial's operator starts, it should log exactly the line shown in docs/tutorial.md."""
     logged = [f"{one.levelname} {one.name}: {one.getMessage()}" for one in caplog.get_records("setup")]
     (shown,) = blocks("tutorial", "text")[0].splitlines()
     assert [re.sub(r"(kubectl patch) .*", r"\1 …", line) for line in logged] == [shown]
 
 
 async def test_deleted_config_map_comes_back(running: FakeApiServer) -> None:
-    """When somebody deletes the ConfigMap, the operator should make it again."""
+    """When someone deletes a ConfigMap that the tutorial's operator created, the operator should recreate it."""
     running.delete(CONFIG_MAPS, "shop-site", namespace="default")
     await running.wait_until(lambda: names(running) == ["shop-site"])
 
 
 async def test_deleted_website_is_finalized_with_an_event(running: FakeApiServer) -> None:
-    """When a valid or invalid Website is deleted, it should record an Event and remove the finalizer."""
+    """When a Website custom resource is deleted, the tutorial's operator should record an Event and remove its
+    finalizer, even if the Website is invalid.
+    """
     for name in ("shop", "blog"):
         running.patch(WEBSITES, name, {"metadata": {"finalizers": ["example.test/domain"]}}, namespace="default")
         running.delete(WEBSITES, name, namespace="default")
@@ -101,7 +105,9 @@ async def test_deleted_website_is_finalized_with_an_event(running: FakeApiServer
 
 
 async def test_config_map_is_kept_if_its_website_becomes_invalid(running: FakeApiServer) -> None:
-    """When a Website becomes invalid, it should leave the ConfigMap unchanged."""
+    """When a Website custom resource becomes invalid, the tutorial's operator should leave that Website's ConfigMap
+    unchanged.
+    """
     before = running.objects(CONFIG_MAPS)
     running.patch(WEBSITES, "shop", {"spec": {"refresh": "1"}}, namespace="default")
     await asyncio.sleep(100)
@@ -112,7 +118,9 @@ async def test_config_map_is_kept_if_its_website_becomes_invalid(running: FakeAp
 @pytest.mark.real_time
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
-    """When somebody types what the page says, with the small cluster and kubectl, it should end as the page says."""
+    """When the shell commands in docs/tutorial.md run against its demo API server, the operator should report the
+    invalid Website, and both Websites should have a ConfigMap after the fix.
+    """
     _, cluster, export, _crd, create, start, play, _ = blocks("tutorial", "sh")
     (tmp_path / "docs").symlink_to(DOCS)
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)

@@ -37,7 +37,9 @@ class Site:
 
 
 async def test_lister_shares_its_instances() -> None:
-    """When an instance from a lister is modified, the next reader should see the change, as the page warns."""
+    """When a caller mutates a typed object returned by a lister, the next read should see the mutation, because cached
+    objects are not copied.
+    """
     async with FakeApiServer([WEBSITES]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
         lister = factory.informer(WEBSITES, model=Site).lister

@@ -53,7 +53,9 @@ async def test_paused_stuck_and_finished_rollouts_are_distinguished() -> None:
 
 
 async def test_quoted_timeout_message_is_the_real_one() -> None:
-    """When the page quotes the message of a timeout, it should be the real one."""
+    """When `wait_for` times out on a pod in ImagePullBackOff, the error message should equal the one quoted in
+    docs/waiting.md.
+    """
     waiting = {"reason": "ImagePullBackOff", "message": 'Back-off pulling image "web:9"'}
     status = {
         "phase": "Pending",
@@ -75,7 +77,9 @@ def pod(name, status, app="web", **metadata):
 
 
 async def test_wait_for_pods_needs_enough_ready_pods() -> None:
-    """When pods are missing, terminating or have ended, it should wait until enough other pods exist and all are Ready."""
+    """When `wait_for_pods` from docs/waiting.md is given `at_least=2`, it should wait until two or more pods match and
+    all are Ready. Terminating and finished pods should not count.
+    """
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         waiting = asyncio.create_task(wait_for_pods(api, "app=web", at_least=2))
@@ -102,7 +106,9 @@ async def test_wait_for_pods_needs_enough_ready_pods() -> None:
 
 
 async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
-    """When no pod matches, it should time out after five minutes, and when it may not list pods, it should fail early."""
+    """When no pod matches, `wait_for_pods` from docs/waiting.md should time out after five minutes. If listing pods is
+    forbidden, it should raise SyncError instead.
+    """
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         began = now()
@@ -115,7 +121,9 @@ async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
 
 
 async def test_website_condition_tracks_the_rollout() -> None:
-    """When the Deployment's status changes, the Website's condition should follow without a requeue."""
+    """When a Deployment's rollout gets stuck or completes, the controller in docs/waiting.md should update the status
+    condition of the Website that owns the Deployment.
+    """
     add_website_controller = program("waiting", "add_website_controller")["add_website_controller"]
     async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:
         server.create(WEBSITES, website(image="web:1"))

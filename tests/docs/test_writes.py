@@ -23,14 +23,18 @@ async def server():
 
 
 async def test_publish_creates_an_owned_config_map_and_a_status(server):
-    """When the first program runs, the Website should own a ConfigMap and have a status."""
+    """When `publish` from docs/writes.md reconciles a Website custom resource, it should create a ConfigMap owned by
+    the Website and set the Website's status.
+    """
     await once(server, program("writes", "publish")["publish"])
     assert owners(server.get(CONFIG_MAPS, "a", namespace="shop")) == ["a"]
     assert server.objects(WEBSITES)[0]["status"]["domain"] == "a.test"
 
 
 async def test_add_alias_keeps_a_concurrently_added_item(server):
-    """When a user edits the list during a reconcile, it should end up with both items."""
+    """When a user adds an item to `spec.aliases` while `add_alias` from docs/writes.md is adding another, the list
+    should end up with both items.
+    """
 
     async def reconcile(obj, context):
         if "aliases" not in obj["spec"]:
@@ -43,7 +47,9 @@ async def test_add_alias_keeps_a_concurrently_added_item(server):
 
 
 async def test_make_room_cordons_the_node_and_scales_the_deployment(server):
-    """When other objects are patched, the node should be cordoned and the Deployment scaled."""
+    """When `make_room` from docs/writes.md runs in a reconcile, it should cordon a node and scale a Deployment to three
+    replicas.
+    """
     server.create(NODES, {"metadata": {"name": "node-1"}})
     server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": 1}})
     await once(server, lambda _, context: program("writes", "make_room")["make_room"](context))
@@ -54,7 +60,9 @@ async def test_make_room_cordons_the_node_and_scales_the_deployment(server):
 
 
 async def test_patch_object_neither_creates_nor_adopts(server):
-    """When a Deployment is missing, a patch should raise 404, and once it exists, add a label but no owner."""
+    """When `context.patch_object` labels a missing Deployment, it should raise a 404 instead of creating it. On an
+    existing Deployment, it should add the label but no ownerReference.
+    """
 
     async def label(_website, context):
         await context.patch_object(DEPLOYMENTS, "web", {"metadata": {"labels": {"example.test/website": "a"}}})
@@ -71,7 +79,9 @@ async def test_patch_object_neither_creates_nor_adopts(server):
 
 
 async def test_deleted_website_removes_only_its_own_shared_key(server):
-    """When one of two Websites is deleted, it should remove only its own key from the shared ConfigMap."""
+    """When two Website objects each have an entry in a shared ConfigMap and one is deleted, the finalizer in
+    docs/howto/ownership.md should remove only that Website's entry.
+    """
     server.create(WEBSITES, website("b"))
     names = program("howto/ownership", "remove_entry")
 
@@ -101,7 +111,9 @@ async def test_status_patches_give_the_documented_results(server, call, ports):
 
 
 async def test_remove_taint_raises_if_the_taints_have_changed(server):
-    """When the taints have changed since the Node was read, the page's function should raise and remove no other one."""
+    """When a Node's taints have changed since it was read, `remove_taint` from docs/writes.md should raise instead of
+    removing the wrong taint.
+    """
     a, b, c = ({"key": key, "effect": "NoSchedule"} for key in "abc")
     stale = KubeObject.parse(
         json.dumps(server.create(NODES, {"metadata": {"name": "n"}, "spec": {"taints": [a, b, c]}})).encode()

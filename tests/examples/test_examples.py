@@ -105,7 +105,9 @@ async def test_machine_stays_on_until_volumes_detach_or_time_out(
 
 
 async def test_a_pool_keeps_the_cordon_of_someone_else() -> None:
-    """When a node was cordoned before its pool was scaled to zero and up again, it should stay cordoned."""
+    """When someone else cordoned a node before its NodePool was scaled to zero and back up, the example NodePool
+    operator should leave the node cordoned.
+    """
     async with retiring(replicas=1) as (server, _):
         server.budget("web", 0)
         server.pod("n0")
@@ -117,7 +119,9 @@ async def test_a_pool_keeps_the_cordon_of_someone_else() -> None:
 
 
 async def test_scaling_up_during_a_drain_uncordons_the_node() -> None:
-    """When a pool needs its node again before that is drained, the node should be uncordoned and stay."""
+    """When a NodePool is scaled back up while its node is still draining, the example NodePool operator should uncordon
+    the node and stop evicting.
+    """
     async with retiring(replicas=0) as (server, off):
         server.budget("web", 0)
         server.pod("n0")
@@ -323,7 +327,9 @@ async def test_maintenance_paces_each_node_separately() -> None:
 
 
 async def test_a_maintenance_keeps_the_cordon_of_someone_else() -> None:
-    """When a Maintenance ends, it should uncordon only the nodes that the operator itself has cordoned."""
+    """When a Maintenance custom resource is deleted, the example maintenance operator should uncordon only the nodes
+    that it cordoned itself.
+    """
     program = example("maintenance")
     program.PassResults = partial(PassResults, clock=asyncio.get_running_loop().time)
     async with Simulation() as server, server.api_client() as api:
