@@ -95,7 +95,7 @@ def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
 
 
 def test_ctrl_c_during_reconnect_leaves_the_informer_running(pods, monkeypatch):
-    """When Ctrl-C arrives during reconnect, it should raise there and leave the informer running."""
+    """When Ctrl-C interrupts `reconnect()`, the call should raise KeyboardInterrupt and leave the informer running."""
     monkeypatch.setattr(informer.SharedInformer, "reconnect", lambda *_, **__: press_ctrl_c())
     with interruptible(), pytest.raises(KeyboardInterrupt):
         pods.reconnect(silent_for=0)
@@ -145,7 +145,9 @@ def test_wait_names_the_stop_that_ended_it(factory, call, hold, method):
 
 
 def test_remove_namespace_finishes_or_names_the_stop(factory, call, hold):
-    """When the factory stops during the removal of a namespace, it should either finish or give the stop as the cause."""
+    """When the factory is stopped during `remove_namespace`, the call should either succeed or raise an error that says
+    that the factory was stopped.
+    """
     error = outcome_of_a_stop_during("SharedInformer.remove_namespace", factory, call, hold).exception()
     assert error is None or str(error).startswith("the factory was stopped during the wait: ")
 

@@ -22,8 +22,8 @@ class Pod:
 
 
 def test_same_selection_returns_the_same_informer(factory, pods):
-    """When `factory.informer(PODS)` is called twice, it should return the same informer, which `readiness()` should
-    accept.
+    """When `factory.informer(PODS)` is called twice, it should return the same informer. The readiness probe helper,
+    `readiness()`, should report that informer as synced.
     """
     assert factory.informer(PODS) is pods
     assert factory.informers == [pods]
@@ -32,7 +32,9 @@ def test_same_selection_returns_the_same_informer(factory, pods):
 
 
 def test_arguments_are_forwarded(factory, monkeypatch):
-    """When an informer is requested, it should pass every argument to the asyncio factory."""
+    """When the blocking `factory.informer()` is called, it should pass every argument to the asyncio factory that it
+    wraps.
+    """
     names = informer.InformerFactory.informer.__kwdefaults__
 
     def report(_self, _resource, **arguments):
@@ -91,7 +93,9 @@ def test_wait_for_sync_names_the_stop_that_ended_it(server, factory, monkeypatch
 
 @pytest.mark.long
 def test_on_unhealthy_may_block(server, client):
-    """When `on_unhealthy` is called, it should run outside the loop's thread, so that it can use the factory."""
+    """When a failing informer triggers the `on_unhealthy` callback, the callback should be able to call the factory's
+    blocking methods, because it runs outside the event loop's thread.
+    """
     server.forbid(PODS)
     calls = Calls()
     options = InformerOptions(on_unhealthy=lambda _: calls.put(factory.informer(PODS)), unhealthy_after=1)
@@ -134,7 +138,7 @@ def test_failed_connect_leaves_no_thread(tmp_path):
 
 
 def test_failed_start_leaves_no_thread(tmp_path):
-    """When the client's certificate cannot be loaded, it should raise from start and leave no thread."""
+    """When the CA certificate file is missing, `factory.start()` should raise ConfigError and leave no thread running."""
     official = pytest.importorskip("kubernetes.client")
     settings = official.Configuration(host="https://127.0.0.1:1", ssl_ca_cert=str(tmp_path / "missing"))
     factory = blocking.InformerFactory(official.ApiClient(settings))
@@ -144,7 +148,9 @@ def test_failed_start_leaves_no_thread(tmp_path):
 
 
 def test_stop_during_the_start_takes_effect(client, monkeypatch):
-    """When a signal handler calls stop during the start, it should be stopped once start returns."""
+    """When `stop()` is called during `start()`, as by a signal handler, the factory should be stopped once `start()`
+    returns.
+    """
     factory, start = blocking.InformerFactory(client), informer.InformerFactory.start
 
     async def interrupted(self):
@@ -176,7 +182,9 @@ READS = [
 
 @pytest.mark.parametrize("arguments", [{}, {"model": Pod}, {"namespace": ["default"]}], ids=str)
 def test_reads_raise_after_the_stop(server, factory, arguments):
-    """When the factory has stopped, it should say so on every read, even of a lister that was obtained earlier."""
+    """When the factory has stopped, every read from its listers and indexes should raise "the factory was stopped"
+    instead of returning stale objects.
+    """
     pods = factory.informer(PODS, **arguments)
     lister, index = pods.lister, pods.add_index("all", lambda _: ["x"])
     factory.wait_for_sync()
@@ -217,7 +225,9 @@ def test_stop_waits_for_the_running_call(factory, pods):
 
 
 def test_stop_times_out_and_names_a_blocked_handler(factory, pods, caplog):
-    """When a handler waits for the thread that calls stop, it should return after the timeout and name the handler."""
+    """When an event handler is blocked on a lock that the caller of `factory.stop()` holds, `stop()` should return
+    after its timeout and log the handler's name.
+    """
     threads, lock = Calls(), threading.Lock()
 
     def on_add(_):
@@ -237,7 +247,7 @@ def test_stop_times_out_and_names_a_blocked_handler(factory, pods, caplog):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_concurrent_stops_from_handlers_return(factory, pods, count, caplog):
-    """When handlers call stop at the same time, it should return in each of them."""
+    """When several event handlers call `factory.stop()` at once, every call should return without a deadlock."""
     together, returned = threading.Barrier(count + 1), Calls()
 
     def on_add(obj):
@@ -267,7 +277,7 @@ def on_signal():
 
 
 def test_stop_from_a_signal_handler_ends_the_iteration(factory, pods, on_signal):
-    """When a signal handler calls stop while the main thread iterates over changes, it should end the iteration."""
+    """When a signal handler calls `factory.stop()` while the main thread loops over `changes()`, that loop should end."""
     send = on_signal(factory.stop)
     with pods.changes() as changes:
         assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
@@ -277,7 +287,7 @@ def test_stop_from_a_signal_handler_ends_the_iteration(factory, pods, on_signal)
 
 
 def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
-    """When a signal handler calls stop while the main thread is already in stop, it should return from both."""
+    """When a signal handler calls `factory.stop()` while the main thread is inside `stop()`, both calls should return."""
     began, signalled = threading.Event(), threading.Event()
     send = on_signal(lambda: (signalled.set(), factory.stop()))
 
@@ -294,7 +304,7 @@ def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
 
 
 def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
-    """When the loop is blocked, for example by a lock that an interrupted thread holds, it should not hang in stop."""
+    """When user code blocks the factory's background event loop, `factory.stop()` should still return."""
     threads, release = Calls(), threading.Event()
     factory.informer(PODS, decode=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS))
     thread = threads.next()
@@ -307,7 +317,7 @@ def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
 
 
 def test_ctrl_c_during_a_wait_leaves_the_factory_running(server, factory, pods, monkeypatch):
-    """When Ctrl-C interrupts a wait, it should raise there and leave the factory running."""
+    """When Ctrl-C interrupts `wait_for_sync()`, the call should raise KeyboardInterrupt and leave the factory running."""
     monkeypatch.setattr(informer.InformerFactory, "wait_for_sync", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
         factory.wait_for_sync()
@@ -316,7 +326,9 @@ def test_ctrl_c_during_a_wait_leaves_the_factory_running(server, factory, pods, 
 
 
 def test_stop_from_the_loop_is_rejected(factory, pods, caplog):
-    """When an index function calls a blocking method, it should fail with an explanation instead of hanging."""
+    """When an index function, which runs on the factory's event loop, calls `factory.stop()`, the call should fail with
+    an explanation instead of deadlocking.
+    """
     pods.add_index("wrong", lambda _: factory.stop())
     assert "cannot be used from its own thread" in caplog.text
     assert pods.health.state == "live"

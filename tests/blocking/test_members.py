@@ -104,13 +104,15 @@ def test_namespaces_can_be_added_and_removed(server, factory):
 
 
 def test_informer_reports_its_shard(factory, pods):
-    """When an informer is sharded, it should report its shard."""
+    """When an informer is created with `shard=Shard(0, 2)`, its `shard` property should return that, and otherwise
+    None.
+    """
     assert (pods.shard, factory.informer(PODS, shard=Shard(0, 2)).shard) == (None, Shard(0, 2))
 
 
 def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
-    """When a handler blocks in `on_add` for an already cached object, its registration should report a backlog, and
-    `has_synced` should be False until it has handled all those objects.
+    """When a new handler blocks in `on_add`, its registration should count the pending events in `backlog`.
+    `has_synced` should stay False until the handler has processed every object that was already cached.
     """
     began, release = threading.Event(), threading.Event()
     registration = pods.add_handler(on_add=lambda _: began.set() or release.wait(SECONDS))
@@ -146,7 +148,7 @@ def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
 
 @pytest.mark.parametrize(("uwsgi", "warnings"), [({"has_threads": 0}, 1), ({"has_threads": 1}, 0), ({}, 0)], ids=str)
 def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uwsgi, warnings):
-    """When a factory starts under uWSGI, it should name --enable-threads if threads are disabled."""
+    """When a factory starts under uWSGI with threads disabled, it should log a warning that suggests --enable-threads."""
     monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(**uwsgi))
     with blocking.InformerFactory(client):
         assert ["--enable-threads" in message for message in caplog.messages] == [True] * warnings
@@ -260,7 +262,9 @@ def test_wait_until_rejects_invalid_arguments(pods):
 
 
 def test_remove_informer_stops_only_that_informer(server, factory, pods):
-    """When an informer is removed, it should end its watch, handlers and iterators, and spare the other informers."""
+    """When `remove_informer` is called, it should end that informer's watch, handler threads and `changes()` iterators.
+    The factory's other informers should keep running.
+    """
     other, threads = factory.informer(PODS, namespace="default"), Calls()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()))
     thread = threads.next()
@@ -322,7 +326,9 @@ def test_concurrent_removals_both_wait_for_the_handler(factory, pods):
 
 
 def test_remove_informer_times_out_and_names_the_handler(factory, pods, monkeypatch, caplog):
-    """When a handler's call does not end in time, it should name the handler and remove the informer anyway."""
+    """When an event handler hangs, `remove_informer` should stop waiting after a timeout, log the handler's name and
+    remove the informer anyway.
+    """
     threads, release = Calls(), threading.Event()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS), name="router")
     thread = threads.next()

@@ -76,7 +76,7 @@ wait_for_pod_c()
 # These versions refuse to start any thread after the main thread has returned (cpython#113964).
 @pytest.mark.xfail((3, 12) <= sys.version_info < (3, 12, 3), reason="a bug of Python 3.12.0 to 3.12.2", run=False)
 def test_requests_continue_after_the_main_thread_returns(server, arguments):
-    """When the main thread has returned while another thread works, it should still send requests."""
+    """When a program's main thread has ended and a worker thread still runs, informers should still list and watch."""
     source = """
 def work():
     threading.main_thread().join()
@@ -96,7 +96,9 @@ threading.Thread(target=work).start()
 
 
 def test_process_exits_despite_a_hanging_handler(arguments):
-    """When a program ends while a handler hangs, it should exit quietly, without having imported kubernetes-asyncio."""
+    """When a program ends while an event handler hangs, the process should exit without errors. Using the blocking API
+    should not have imported kubernetes_asyncio.
+    """
     source = """
 began = threading.Event()
 pods.add_handler(on_add=lambda _: began.set() or threading.Event().wait())
@@ -114,7 +116,7 @@ service = Service()
 
 
 def test_ctrl_c_in_the_block_ends_all_threads(arguments):
-    """When Ctrl-C arrives in a with block, it should stop the factory and leave only the main thread."""
+    """When Ctrl-C arrives inside `with InformerFactory(...)`, the factory should stop and leave only the main thread."""
     source = """
 factory.stop()
 try:
@@ -132,7 +134,7 @@ except KeyboardInterrupt:
 
 
 def test_stop_works_from_atexit(arguments):
-    """When stop is registered with atexit, it should still reach the loop and wait for the threads."""
+    """When `factory.stop` runs as an atexit hook, it should still stop the informers and wait for their threads."""
     source = """
 import atexit
 atexit.register(lambda: print(pods.health.state, threading.active_count()))
@@ -144,7 +146,9 @@ atexit.register(factory.stop)
 
 
 def test_exit_waits_for_a_decoding_thread(kubeconfig):
-    """When a program ends while its informer is decoding, it should end that thread before the interpreter kills it."""
+    """When a program ends while an informer's `decode=` function is running, the informer's background thread should
+    finish before the interpreter shuts down.
+    """
     source = """
 import atexit, sys, threading, time
 atexit.register(lambda: print(threading.active_count()))  # the first to be registered runs last

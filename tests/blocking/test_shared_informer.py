@@ -15,7 +15,7 @@ from tests.processes import SECONDS, interruptible
 
 
 def test_each_handler_runs_in_order_in_its_own_thread(server, pods):
-    """When objects change, it should call each handler in order in its own thread, even while another one blocks."""
+    """When one event handler blocks, another handler should still receive every event, in order and in its own thread."""
     calls, release = Calls(), threading.Event()
     pods.add_handler(on_add=lambda _: release.wait(SECONDS))
     pods.add_handler(
@@ -50,7 +50,7 @@ def test_invalid_callbacks_are_rejected(pods, callbacks, message):
 
 @pytest.mark.parametrize(("fail", "text"), [(int, "invalid literal"), (sys.exit, "on_add called sys.exit()")])
 def test_handler_error_is_logged_and_delivery_continues(pods, fail, text, caplog):
-    """When a handler raises or calls sys.exit(), it should log that and go on."""
+    """When a handler raises or calls sys.exit(), the informer should log the error and deliver the next event."""
 
     def on_add(calls, obj):
         if obj.name == "a":
@@ -65,7 +65,7 @@ def test_handler_error_is_logged_and_delivery_continues(pods, fail, text, caplog
 
 
 def test_remove_ends_the_thread_and_is_idempotent(factory, pods):
-    """When a handler is removed, it should end its thread, and removing it again should do nothing."""
+    """When `registration.remove()` is called, the handler's thread should end. A second call should be a no-op."""
     calls = Calls()
     registration = pods.add_handler(on_add=lambda _: calls.put(threading.current_thread()))
     thread = calls.next()
@@ -115,7 +115,9 @@ def test_handler_gets_no_call_after_removing_itself(server, factory):
 
 
 def test_remove_waits_for_the_call_and_drops_pending_changes(pods):
-    """When another thread removes a busy handler, it should wait for the current call, and drop the pending changes."""
+    """When `registration.remove()` is called while the handler is running, it should wait for the handler to return and
+    discard the events that are still queued.
+    """
     entered, calls = threading.Event(), []
 
     def on_add(obj):
@@ -130,7 +132,7 @@ def test_remove_waits_for_the_call_and_drops_pending_changes(pods):
 
 
 def test_pending_changes_reach_the_thread_in_one_batch(pods, monkeypatch):
-    """When several changes are pending, it should hand them to the handler's thread at once."""
+    """When several events are queued for a handler, the informer should pass them to the handler's thread in one batch."""
     jobs, calls, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
     pods.add_handler(on_add=calls.append).wait_for_sync(timeout=SECONDS)
@@ -173,13 +175,15 @@ def test_handler_cannot_wait_for_its_own_sync(pods):
 
 
 def test_iterating_changes_requires_a_with_block(pods):
-    """When the result of `changes()` is iterated directly, it should name the missing `with`."""
+    """When code iterates over `pods.changes()` without a `with` block, the TypeError should show the correct usage."""
     with pytest.raises(TypeError, match=r"with pods\.changes\(\) as changes"):
         list(pods.changes())
 
 
 def test_changes_yields_the_cache_and_then_each_change(server, pods):
-    """When changes are iterated, it should yield the cached objects and then each change, until the block is left."""
+    """When code iterates over `changes()`, it should get an Added event for each cached object, followed by live
+    events. The iterator should end when its `with` block exits.
+    """
     with pods.changes() as changes:
         touch(server, "a", 1)
         server.delete(PODS, "b", namespace="default")
@@ -190,7 +194,9 @@ def test_changes_yields_the_cache_and_then_each_change(server, pods):
 
 
 def test_changes_are_merged(server, client):
-    """When the iterating thread falls behind, it should receive merged changes that end with the latest state."""
+    """When a consumer of `changes()` falls more than `max_backlog` events behind, updates of the same object should be
+    coalesced. The last event should have the object's latest state.
+    """
     with blocking.InformerFactory(client, options=InformerOptions(max_backlog=4)) as factory:
         pods = factory.informer(PODS)
         with pods.changes() as changes:

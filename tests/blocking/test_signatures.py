@@ -92,8 +92,8 @@ def test_blocking_properties_match_asyncio(member):
 
 
 def test_every_function_has_a_twin():
-    """When the blocking API has a public function or class member, it should be among those that this file compares
-    with their asyncio counterparts.
+    """When a public function, method or property is added to the blocking API, it should also be listed in this file,
+    so that its signature is compared with the asyncio version.
     """
     public = [getattr(module, name) for module in (blocking, eviction.blocking) for name in module.__all__]
     assert {one for one in public if inspect.isfunction(one)} <= {row[1] for row in TWINS}

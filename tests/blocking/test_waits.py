@@ -74,7 +74,9 @@ def test_failed_wait_raises_the_asyncio_errors(server, connection) -> None:
 
 
 def test_recheck_period_calls_the_condition_again(connection) -> None:
-    """When a recheck period is given, it should call the condition again although nothing changes."""
+    """When `blocking.wait_for` has a `recheck_period`, it should call its condition function periodically, even if the
+    object does not change.
+    """
     answers = [True, False, False]
     wait(connection, lambda _: answers.pop(), recheck_period=0.01)
     assert answers == []
@@ -92,7 +94,9 @@ def test_deletion_wait_returns_once_the_object_is_gone(server, connection) -> No
 
 
 def test_ctrl_c_or_close_ends_the_wait(connection) -> None:
-    """When Ctrl-C interrupts the condition or the connection is closed, it should end the wait."""
+    """When Ctrl-C interrupts its condition function, `blocking.wait_for` should raise KeyboardInterrupt. If the client
+    is closed during the wait, the call should raise InformerError.
+    """
 
     def interrupted(_):
         raise KeyboardInterrupt
@@ -104,7 +108,9 @@ def test_ctrl_c_or_close_ends_the_wait(connection) -> None:
 
 
 def test_asynchronous_condition_is_rejected(connection) -> None:
-    """When the condition is or returns a coroutine, it should raise, because a coroutine would count as true."""
+    """When `blocking.wait_for` gets a condition function that returns a coroutine, it should raise TypeError, because a
+    coroutine object is always truthy.
+    """
 
     async def never(_):
         return False

@@ -34,7 +34,9 @@ EVERYTHING = checks.schema(crd(SPEC_SCHEMA))
 
 @pytest.mark.parametrize(("spec", "expected"), CASES, ids=[json.dumps(spec) for spec, _ in CASES])
 def test_check_reports_the_fields_that_the_server_rejects(spec: object, expected: list[str]) -> None:
-    """When a spec is validated, it should report exactly the fields that the API server would reject."""
+    """When `checks.schema` validates an object against its CRD, it should report exactly the fields that the API server
+    would reject.
+    """
     assert fields(EVERYTHING, spec) == expected
 
 
@@ -63,14 +65,18 @@ def test_check_reports_the_fields_that_the_server_rejects(spec: object, expected
     ],
 )
 def test_problem_gives_the_reason_and_the_expected_value(schema: dict[str, object], value: object, text: str) -> None:
-    """When a value is rejected, it should say what is wrong and what would be accepted."""
+    """When `checks.schema` rejects a value, the message should say what is wrong and what is valid, as in "spec.f is 5:
+    an integer, not a string (expected: string)".
+    """
     check = checks.schema(crd({"type": "object", "properties": {"f": schema}}))
     (problem,) = check(obj({"f": value}))
     assert str(problem).startswith(text)
 
 
 def test_check_modifies_neither_object_nor_crd() -> None:
-    """When an object is validated, it should apply defaults and pruning only to a copy."""
+    """When `checks.schema` applies a CRD's defaults and pruning to validate an object, both the object and the CRD
+    should stay unchanged.
+    """
     judged = obj({"unknown": 1, "req": "a"})
     before, schema = judged.raw, crd(SPEC_SCHEMA)
     check = checks.schema(schema)
@@ -80,7 +86,9 @@ def test_check_modifies_neither_object_nor_crd() -> None:
 
 
 def test_metadata_is_not_validated() -> None:
-    """When the schema constrains metadata, apiVersion or kind, nothing should be reported: the server has rules for these."""
+    """When a CRD's schema constrains `metadata.name` or requires `kind`, `checks.schema` should ignore those
+    constraints, because the API server has its own rules for these fields.
+    """
     made = crd(SPEC_SCHEMA)
     root = made["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
     root["required"] = ["metadata", "spec", "kind"]
@@ -91,7 +99,9 @@ def test_metadata_is_not_validated() -> None:
 
 
 def test_object_is_validated_against_its_own_version() -> None:
-    """When a CRD has several versions, it should use the schema of the object's version, or else the storage version."""
+    """When a CRD has several versions, `checks.schema` should use the schema for the object's apiVersion. For an object
+    without an apiVersion, it should use the storage version.
+    """
     made = crd({"type": "object", "properties": {"f": TEXT}})
     other = crd({"type": "object", "properties": {"f": {"type": "integer"}}}, version="v2")["spec"]["versions"][0]
     made["spec"]["versions"] = [other | {"storage": False}, *made["spec"]["versions"]]
@@ -141,7 +151,7 @@ def test_skipped_constraints_are_listed() -> None:
     ids=["another kind", "a list", "v1beta1", "no schema", "a broken schema"],
 )
 def test_malformed_crd_is_rejected(document: object, message: str) -> None:
-    """When the argument is not a CRD with a schema, it should raise an error that says what is wrong."""
+    """When `checks.schema` gets anything but a CRD with a schema, it should raise a ValueError that says what is wrong."""
     with pytest.raises(ValueError, match=message):
         checks.schema(document)
 
@@ -154,7 +164,9 @@ def test_missing_jsonschema_error_names_the_extra(monkeypatch: pytest.MonkeyPatc
 
 
 async def test_scan_combines_the_schema_with_other_checks() -> None:
-    """When a scan uses a schema and other checks, it should report each invalid object with all its problems."""
+    """When `scan()` validates objects with both `checks.schema` and `checks.duration`, it should report an invalid
+    object once, with the errors from both checks.
+    """
     page = Page([widget("good", spec={"req": "a"}), widget("bad", spec={"dur": "1", "i": "x"})], "1")
     more: list[checks.Check] = [EVERYTHING, checks.duration("spec.dur")]
     report: ScanReport = await scan(Scripted(page), checks=more)
@@ -210,7 +222,9 @@ def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) 
 
 @pytest.mark.parametrize("pattern", [r"\pL", "[[:alpha:]]", r"[\S]", "(", r"\Qa\E", "a(?i)b"])
 def test_unsupported_pattern_is_rejected(pattern: str) -> None:
-    """When a pattern uses syntax that Python lacks, it should be rejected instead of misread."""
+    """When a CRD's regular expression uses Go syntax that Python lacks, such as `[[:alpha:]]`, `re2_pattern` should
+    raise ValueError instead of misreading it.
+    """
     with pytest.raises(ValueError, match="Python"):
         crd_schema.re2_pattern(pattern)
 
@@ -227,7 +241,9 @@ def test_formats_never_raise(text: str, name: str) -> None:
 
 
 def test_pattern_check_avoids_exponential_backtracking() -> None:
-    """When a name violates a pattern that backtracks exponentially, as Cilium's does, it should still finish."""
+    """When a value violates a CRD pattern on which Python's `re` would backtrack exponentially (Cilium has such a
+    pattern), `checks.schema` should report the mismatch without hanging.
+    """
     spec = {"type": "object", "properties": {"name": {"type": "string", "pattern": "^([-a-zA-Z0-9_]+[.]?)+$"}}}
     body = {"metadata": {"name": "a"}, "spec": {"name": f"{'long-' * 20}name.example.test/"}}
     (problem,) = checks.schema(crd(spec))(KubeObject.parse(json.dumps(body).encode()))
@@ -249,6 +265,8 @@ def test_crd_from_pyyaml_is_normalized() -> None:
 
 @pytest.mark.parametrize("schema", ["required: a", "maximum: '5'", "properties: [a]", "pattern: [a-z]"])
 def test_keyword_of_the_wrong_type_is_rejected(schema: str) -> None:
-    """When a schema keyword has the wrong type, it should reject the schema instead of the objects."""
+    """When a CRD's schema has a keyword of the wrong type, such as `maximum: '5'`, `checks.schema` should raise
+    ValueError instead of reporting objects as invalid.
+    """
     with pytest.raises(ValueError, match="of the schema at spec must be"):
         of_spec(schema)

@@ -24,7 +24,9 @@ def every_check() -> list[checks.Check]:
 
 
 def test_checks_with_the_same_arguments_are_equal() -> None:
-    """When a built-in check is built twice, it should equal its copy and no other check."""
+    """When a validator such as `checks.duration(path)` is created twice with the same arguments, the two should equal
+    each other and no other validator.
+    """
     first, second = every_check(), every_check()
     assert first == second
     assert set(first) == set(second)

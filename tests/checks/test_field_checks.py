@@ -40,7 +40,9 @@ def found(check: checks.FieldCheck, spec: object) -> list[tuple[str, str]]:
     ],
 )
 def test_field_path_is_parsed_into_steps(text, steps):
-    """When a field path has dots, wildcards or quoted names, it should be parsed into its steps."""
+    """When a check gets a field path such as `spec.groups[*].tenant`, it should split the path into `("spec", "groups",
+    None, "tenant")`, where None is the wildcard.
+    """
     assert checks.duration(text).steps == steps
 
 
@@ -104,7 +106,7 @@ def test_invalid_duration_is_reported_with_its_path(path, spec, problems):
 
 
 def test_null_is_rejected_unless_nullable():
-    """When `nullable` is False, it should reject null but accept an absent field."""
+    """When `checks.duration` has `nullable=False`, it should reject a null field but accept an absent one."""
     check = checks.duration("spec.drainTimeout", nullable=False)
     assert found(check, {"drainTimeout": None}) == [("spec.drainTimeout", "null")]
     assert found(check, {}) == []
@@ -127,8 +129,8 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
     ],
 )
 def test_invalid_quantity_is_found_by_both_paths(spec, problems):
-    """When a quantity is invalid, it should be rejected both by `checks.quantity` and by `Projection`, which validates
-    several fields at once for speed.
+    """When a field has an invalid quantity such as "1GB", `checks.quantity` should report it. `Projection`, which runs
+    all field checks at once for speed, should reject the object too.
     """
     assert [one for check in SIZES for one in found(check, spec)] == problems
     assert Projection((c.steps, c.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
@@ -153,14 +155,18 @@ def test_values_stay_short_and_printable():
 
 
 def test_field_checks_compare_by_what_they_check():
-    """When a check is compared with another, it should be equal only if the path and rule are the same."""
+    """When `checks.duration("spec.a")` is compared with another check, the two should be equal only if they validate
+    the same field in the same way.
+    """
     assert checks.duration("spec.a") == checks.duration("spec.a")
     assert checks.duration("spec.a") != checks.duration("spec.b")
     assert checks.duration("spec.a") != checks.timestamp("spec.a")
 
 
 def test_custom_rule_reports_its_reason():
-    """When a custom rule rejects a value, it should report the rule's reason and the expected value."""
+    """When a user's validation function in a `FieldCheck` returns an error string, the report should include that
+    string and the check's description of valid values.
+    """
     check = checks.FieldCheck("spec.mode", lambda raw: None if raw == b'"Auto"' else "no mode", "Auto")
     assert [str(problem) for problem in check(obj({"mode": "x"}))] == ['spec.mode is "x": no mode (expected: Auto)']
 
@@ -230,7 +236,9 @@ def test_fast_path_accepts_valid_objects():
 
 
 def test_cache_of_accepted_values_is_bounded():
-    """When `Projection` validates 1,000 different field values, it should cache at most 256 as valid, and no long ones."""
+    """When the fast field validator (`Projection`) accepts 1,000 different values, its cache of valid values should
+    hold at most 256. Long values should not be cached.
+    """
     projection = Projection([(("spec", "a"), lambda raw: None)])
     for i in range(1000):
         assert projection.passes(b'{"spec":{"a":%d}}' % i)
@@ -258,8 +266,8 @@ def test_cache_of_accepted_values_is_bounded():
     ],
 )
 def test_cached_values_are_not_accepted_at_other_paths(spec: dict[str, Any]):
-    """When `Projection` has cached a value as valid for one field, it should still reject that value in a field with
-    another rule.
+    """When the fast field validator (`Projection`) has cached a value as valid for field `a`, it should still reject
+    that value in field `b`, where the value is invalid.
     """
     rules = {("a",): b"1", ("b",): b"2", ("c", "d"): b"1"}
     projection = Projection(
@@ -273,7 +281,9 @@ def test_cached_values_are_not_accepted_at_other_paths(spec: dict[str, Any]):
 
 @pytest.mark.parametrize("key", ['a"b', "a\\b", "a\nb", "é", "a.b", "*", "'"], ids=ascii)
 async def test_path_can_contain_any_key(key):
-    """When a key contains quotes or other special characters, it should still have its value checked."""
+    """When a check's field path has a map key with quotes or other special characters, as in `spec.limits["a.b"]`, the
+    value under that key should still be validated.
+    """
     path = f"spec.limits[{json.dumps(key, ensure_ascii=False)}]".replace("\\n", "\n")
     judges = [checks.duration(path), checks.duration("spec.limits.plain")]
     assert judges[0].steps[-1] == key
@@ -284,7 +294,9 @@ async def test_path_can_contain_any_key(key):
 
 
 def test_go_type_selects_the_timestamp_format():
-    """When `go_type` is given, it should validate by that Go type, and reject an unknown type."""
+    """When `checks.timestamp` has `go_type="MicroTime"`, it should reject a timestamp without microseconds. A `go_type`
+    other than Time or MicroTime should raise ValueError.
+    """
     stored = {"t": "2030-01-31T12:00:00Z"}
     assert found(checks.timestamp("spec.t"), stored) == []
     (problem,) = checks.timestamp("spec.t", go_type="MicroTime")(obj(stored))
@@ -311,8 +323,8 @@ def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
 
 
 def test_optional_fields_are_looked_for_in_a_few_objects(monkeypatch: pytest.MonkeyPatch):
-    """When none of 1,000 objects has a checked field or a similarly named one, `MisspeltPaths` should stop looking for
-    a typo after the first few objects.
+    """When a check validates `spec.refresh` and none of 1,000 objects has that field, the typo detector
+    (`MisspeltPaths`) should search only the first few objects.
     """
     searched: set[bytes] = set()
 

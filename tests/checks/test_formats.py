@@ -171,7 +171,9 @@ def test_quantity_without_digits_is_zero_to_go(text):
     ],
 )
 def test_json_quantity_follows_the_go_decoder(raw, good):
-    """When a quantity is given as JSON, it should accept numbers and padded strings, but not escapes or other types."""
+    """When `quantity_rule` validates a JSON value, it should accept 0.5 and " 1Gi " as Go does. It should reject
+    booleans, lists, objects and strings with Unicode escapes.
+    """
     assert (formats.quantity_rule(raw.encode("latin-1")) is None) is good
 
 
@@ -266,8 +268,8 @@ def test_rules_never_raise(raw):
 
 @pytest.mark.parametrize("kind", ["quantity", "time", "micro_time"])
 def test_rules_agree_with_recorded_server_responses(kind):
-    """When a rule validates generated strings, it should agree with the recorded responses of real API servers (1.20
-    for quantities and MicroTime, 1.36 for Time).
+    """When the quantity, Time and MicroTime validators get strings that were once sent to real API servers, they should
+    accept exactly those that the servers accepted (1.36 for Time, otherwise 1.20).
     """
     said = json.loads((DATA / "server_formats.json").read_text())[kind]
     rule = {"quantity": formats.quantity_rule, "time": formats.time_rule, "micro_time": formats.micro_time_rule}[kind]

@@ -35,7 +35,9 @@ def test_matcher_agrees_with_re(pattern: str) -> None:
 
 
 def test_matcher_avoids_exponential_backtracking() -> None:
-    """When backtracking would try 2**253 ways to match a name, it should still finish."""
+    """When a backtracking regex engine would try 2**253 ways to match a name, the library's matcher for CRD patterns
+    should return the right result without hanging.
+    """
     name = re.compile(r"^([-a-zA-Z0-9_]+[.]?)+\Z", re.ASCII)
     assert found(name, "a" * 253)
     assert not found(name, "a" * 252 + "/")
@@ -43,7 +45,9 @@ def test_matcher_avoids_exponential_backtracking() -> None:
 
 @pytest.mark.parametrize("pattern", [r"^a+\Z", r"(?i)(a)+", r"(a\b)+", r"(?i:a)(b)+"])
 def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
-    """When a pattern has no repeated group or uses an unsupported feature, it should be searched with `re`."""
+    """When a CRD pattern has no repeated group such as `(ab)+`, or uses a feature such as `(?i)`, Python's `re` should
+    be used instead of the library's non-backtracking matcher.
+    """
     assert compiled(re.compile(pattern, re.ASCII)) is None
     assert found(re.compile(pattern, re.ASCII), "aaaaaaaaaaaaaaab") is (
         re.search(pattern, "aaaaaaaaaaaaaaab") is not None
@@ -52,5 +56,7 @@ def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
 
 @pytest.mark.long
 def test_a_repeated_group_handles_a_long_value() -> None:
-    """When a group repeats half a million times, it should finish, which takes many minutes in quadratic time."""
+    """When a group in a CRD pattern repeats over 500,000 characters, the matcher should finish. A quadratic algorithm
+    would take many minutes.
+    """
     assert found(re.compile(r"^(.|\n)*\Z", re.ASCII), "line\n" * 100_000)

@@ -35,7 +35,9 @@ def problems(check: checks.FieldCheck, spec: object) -> list:
     ],
 )
 def test_of_type_follows_the_go_decoder(name, good, bad):
-    """When a field must have a type, it should accept null and the values that Go's decoder accepts."""
+    """When `checks.of_type` requires a type such as int32, it should accept only null and the values that Go's JSON
+    decoder accepts for that type.
+    """
     check = checks.of_type("spec.a[*]", name)
     assert problems(check, {"a": [*good, None]}) == []
     assert [one.path[-1] for one in problems(check, {"a": bad})] == [*range(len(bad))]
@@ -71,13 +73,15 @@ def test_allowed_string_is_case_sensitive(check, types):
     ],
 )
 def test_of_type_rejects_invalid_arguments(arguments, error, says):
-    """When an argument is invalid, it should raise an error that says what to write instead."""
+    """When `checks.of_type` gets an invalid argument, such as "str" for "string", the error should say what to write."""
     with pytest.raises(error, match=says):
         checks.of_type("spec.a", **arguments)
 
 
 def test_required_field_is_reported_only_if_its_parent_exists():
-    """When a required field is missing, it should be reported only where its parent exists."""
+    """When a `FieldCheck` requires `spec.a[*].b`, it should report a list item without `b`. It should report nothing
+    for a null item, or if `spec.a` itself is absent.
+    """
     check = checks.FieldCheck("spec.a[*].b", lambda _: None, "a value", required=True)
     assert [one.path for one in problems(check, {"a": [{"b": 1}, {}, None]})] == [("spec", "a", 1, "b")]
     assert problems(check, {}) == []

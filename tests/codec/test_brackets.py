@@ -91,7 +91,9 @@ HOSTILE = {
 
 @pytest.mark.parametrize("value", HOSTILE.values(), ids=HOSTILE)
 def test_invalid_value_does_not_affect_its_neighbours(value: bytes) -> None:
-    """When one value is not valid JSON, it should return that value and its neighbours unchanged."""
+    """When one value in a JSON array or object is malformed, the splitters `elements` and `members` should still return
+    the raw bytes of every value.
+    """
     assert [bytes(one) for one in elements(b"[1," + value + b",3]")] == [b"1", value, b"3"]
     found = members(b'{"a":1,"b":' + value + b',"c":3}')
     assert {name: bytes(one) for name, one in found.items()} == {"a": b"1", "b": value, "c": b"3"}
@@ -124,7 +126,9 @@ def test_invalid_value_does_not_affect_its_neighbours(value: bytes) -> None:
     ],
 )
 def test_malformed_container_is_rejected(look: Any, data: bytes) -> None:
-    """When the brackets do not match or the JSON type is wrong, it should raise ScanError."""
+    """When the JSON splitters `elements` (for arrays) and `members` (for objects) get unbalanced brackets or another
+    JSON type, they should raise ScanError.
+    """
     with pytest.raises(ScanError):
         look(data)
 
@@ -150,7 +154,9 @@ def test_field_names_are_unescaped_and_the_last_duplicate_wins(data: bytes, expe
 
 @pytest.mark.parametrize("closed", [True, False])
 def test_long_string_needs_bounded_memory(closed: bool) -> None:
-    """When a string has a million escapes, it should need less than three times its size in memory."""
+    """When `elements` splits a JSON array that holds a string with a million escapes, it should allocate less than
+    three times the size of the input.
+    """
     data = b'["' + b"\\n" * 1_000_000 + (b'"]' if closed else b"")
     tracemalloc.start()
     try:  # quadratic work would take hours

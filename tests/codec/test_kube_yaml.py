@@ -68,7 +68,7 @@ def test_error_names_the_line_without_quoting_it(case: str) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("text", ["---\r\n# none\r\n---\r\na: 😀\r\n---\r\n{}\r\n", '{\n\t"a": "\\ud83d\\ude00"}\n{}'])
 def test_load_all_skips_empty_documents_in_any_encoding(text: str, encoding: str) -> None:
-    """When a file has several documents, in any encoding that kubectl takes, it should give those that are not empty."""
+    """When a UTF-8 or UTF-16 file has several YAML or JSON documents, `load_all` should return the non-empty ones."""
     assert kube_yaml.load_all(text.encode(encoding)) == [{"a": "😀"}, {}]
 
 
@@ -93,12 +93,12 @@ def test_load_ignores_notes_after_the_first_document(first: str, notes: str) -> 
 
 
 def test_load_rejects_a_document_that_indentation_cuts_short() -> None:
-    """When only the first line is indented, it should raise instead of dropping the other lines."""
+    """When only the first line of a YAML file is indented, `load` should raise instead of dropping the other lines."""
     with pytest.raises(ValueError, match=r"^line 2, column 1"):
         kube_yaml.load(" a: 1\nb: 2\n")
 
 
 def test_load_limits_aliases_of_long_strings() -> None:
-    """When aliases expand a small file to 200 MB of text, it should raise."""
+    """When YAML aliases (`*a`) expand a small file to 200 MB of text, `load` should raise ValueError."""
     with pytest.raises(ValueError, match="too much text"):
         kube_yaml.load(f"a: &a {'x' * 5000}\nb: &b [{'*a,' * 200}]\nc: [{'*b,' * 200}]")

@@ -99,14 +99,18 @@ def canonical(value: object) -> str:
 
 @pytest.mark.parametrize("text", FILES)
 def test_manifests_are_read_as_kubectl_does(text: str) -> None:
-    """When a file is passed as a string or as bytes, it should return the objects that kubectl sends."""
+    """When `load_manifests` gets a file's content as str or bytes, it should return the objects that kubectl would
+    send.
+    """
     for content in (text, text.encode(), text.removeprefix("\ufeff").encode("utf-16")):
         assert canonical(load_manifests(content)) == canonical(FILES[text])
 
 
 @pytest.mark.parametrize("case", INVALID)
 def test_error_gives_the_position_without_the_content(case: str) -> None:
-    """When a file is invalid, it should give the position, and quote nothing in the error or its traceback."""
+    """When a manifest is invalid, `load_manifests` should report the position of the error. Neither the message nor the
+    traceback should quote the content, which may be secret.
+    """
     text, message = INVALID[case]
     with pytest.raises(ValueError, match=f"^{message}") as raised:
         load_manifests(text)
@@ -124,14 +128,18 @@ def test_lone_surrogate_is_reported_by_position() -> None:
 
 
 def test_aliases_are_copies() -> None:
-    """When the caller modifies a value that has an anchor, it should not change the aliases of that value."""
+    """When a manifest reuses labels through a YAML anchor (`&labels`, `*labels`), `load_manifests` should return
+    separate copies, so that modifying one leaves the others unchanged.
+    """
     first, second = load_manifests(f"{TYPED_LIST}- &one {{labels: &labels {{app: a}}, selector: *labels}}\n- *one")
     first["labels"]["version"] = "2"
     assert first["selector"] == second["labels"] == {"app": "a"}
 
 
 def test_alias_limit_applies_across_documents(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When each document stays below the limit for aliases but their sum does not, it should raise."""
+    """When YAML aliases expand to more than MAX_ALIASED values in a whole file, `load_manifests` should raise, even if
+    each single document is below that limit.
+    """
     monkeypatch.setattr(kube_yaml, "MAX_ALIASED", 2000)
     document = f"{YAML}a: &a [{'1,' * 30}]\nb: [{'*a,' * 30}]\n---\n"
     assert len(load_manifests(document * 2)) == 2
@@ -155,7 +163,7 @@ def test_deep_nesting_raises_value_error(text: str) -> None:
 
 
 def test_path_argument_is_rejected_with_a_hint() -> None:
-    """When it is given a path instead of a file's content, it should say how to read the file."""
+    """When `load_manifests` gets a Path instead of the file's content, the TypeError should suggest `read_bytes`."""
     with pytest.raises(TypeError, match=r"text must be str or bytes, not \w+Path; .*read_bytes"):
         load_manifests(Path("site.yaml"))
 
@@ -163,7 +171,9 @@ def test_path_argument_is_rejected_with_a_hint() -> None:
 @pytest.mark.parametrize("anchored", ["TEXT", "{? TEXT : 1}"], ids=["value", "key"])
 @pytest.mark.parametrize(("documents", "aliases"), [(1, 400), (4, 100)])
 def test_aliases_of_long_strings_are_limited(anchored: str, documents: int, aliases: int) -> None:
-    """When aliases repeat a long string, it should accept 50 MB of text, but not 200 MB in one or more documents."""
+    """When YAML aliases repeat a long string, `load_manifests` should accept an expansion to 50 MB. It should reject
+    200 MB, even if that is spread over several documents.
+    """
     head = f"{YAML}a: &a {anchored.replace('TEXT', 'x' * 5000)}\nb: &b [{'*a,' * 100}]\n"
     assert len(load_manifests(f"{head}c: [{'*b,' * 100}]")[0]["c"]) == 100
     with pytest.raises(ValueError, match=r"aliases repeat .* too much text"):

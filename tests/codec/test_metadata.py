@@ -38,8 +38,8 @@ HEADS = [
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
 def test_tolerant_reader_recovers_the_valid_identity_fields(meta: bytes, head: Head) -> None:
-    """When metadata is malformed, `read_head_tolerant` should recover the valid fields, such as the UID, but return no
-    name if the resulting namespace/name would be wrong.
+    """When an object's metadata is partly malformed, `read_head_tolerant` should return the intact fields, such as the
+    UID. It should leave out the name if the object's namespace/name cannot be determined reliably.
     """
     assert metadata.read_head_tolerant(b'{"metadata":' + meta + b',"spec":NaN}') == head
 
@@ -55,7 +55,7 @@ def test_fast_reader_agrees_with_the_tolerant_reader(meta: bytes, head: Head) ->
 
 @pytest.mark.parametrize("raw", [b"", b"null", b"7", b"[]", b"{}", b'{"metadata":', b"NaN", b'{"spec":{}}'])
 def test_missing_metadata_reads_as_empty(raw: bytes) -> None:
-    """When an object has no metadata, it should return empty values and not raise."""
+    """When the JSON has no metadata, `read_metadata` and the other metadata readers should return empty results."""
     assert metadata.read_head(raw) is None
     assert metadata.read_head_tolerant(raw) == Head()
     assert metadata.read_metadata(raw) == ObjectMeta()
@@ -113,14 +113,18 @@ def _as_tuples(meta: ObjectMeta) -> tuple[Any, ...]:
     ids=lambda value: json.dumps(value, default=str),
 )
 def test_metadata_field_of_the_wrong_type_reads_as_empty(change: dict[str, Any], expected: dict[str, Any]) -> None:
-    """When a metadata field has the wrong type, it should read as empty without affecting the other fields."""
+    """When a metadata field has the wrong type, such as `generation: "3"`, `read_metadata` should return the zero value
+    for that field and still read the others.
+    """
     raw = json.dumps({"metadata": META | change}).encode()
     fields = dict(zip(ObjectMeta.__struct_fields__, _as_tuples(PARSED_META), strict=True)) | expected
     assert _as_tuples(metadata.read_metadata(raw)) == tuple(fields.values())
 
 
 def test_invalid_annotation_does_not_affect_other_metadata() -> None:
-    """When an annotation is not valid JSON, it should drop the annotations but keep the finalizers and labels."""
+    """When an annotation has an invalid Unicode escape, `read_metadata` should drop the annotations but keep the
+    finalizers and labels.
+    """
     raw = b'{"metadata":{"annotations":{"a":"\\ud800"},"finalizers":["x"],"labels":{"a":"b"},"generation":2}}'
     meta = metadata.read_metadata(raw)
     assert (list(meta.finalizers), meta.labels, meta.annotations, meta.generation) == (["x"], {"a": "b"}, {}, 2)

@@ -95,7 +95,7 @@ def test_malformed_list_response_is_rejected(body: bytes) -> None:
 
 @SPECS
 def test_malformed_item_does_not_affect_its_neighbours(spec: bytes) -> None:
-    """When one item of a list is malformed, it should return all items unchanged."""
+    """When one item of a LIST response is malformed, `split_list` should still return the raw bytes of every item."""
     items = [obj("a"), obj("bad", spec), obj("c")]
     got = raw_json.split_list(page(*items)).items
     assert got is not None
@@ -241,7 +241,9 @@ def test_malformed_event_is_rejected_without_quoting_it(line: bytes) -> None:
     ids=["ASCII", "UTF-8", "invalid UTF-8", "NaN", "lone surrogate", "deep"],
 )
 def test_invalid_json_is_explained(raw: bytes, text: str | None, strict: str | None) -> None:
-    """When bytes are not valid UTF-8 or JSON, it should give the reason."""
+    """When `text_problem` gets invalid UTF-8 or `json_problem` gets invalid JSON, it should return an explanation, such
+    as "invalid UTF-8: byte 0xff at offset 6".
+    """
     assert raw_json.text_problem(raw) == text
     assert (raw_json.json_problem(raw) or "").startswith(strict or "")
     assert (raw_json.json_problem(raw) is None) == (strict is None)
@@ -265,7 +267,9 @@ def test_decoding_malformed_bytes_raises_only_value_error(spec: bytes) -> None:
 
 
 def test_decode_member_decodes_only_that_field() -> None:
-    """When one field is requested, it should decode no other field, and raise KeyError if the field is absent."""
+    """When `decode_member` reads one field of a JSON object, it should succeed even if another field cannot be decoded.
+    An absent field should raise KeyError.
+    """
     assert raw_json.decode_member(b'{"a":1e400,"b":[1]}', "b") == [1]
     with pytest.raises(KeyError):
         raw_json.decode_member(b"{}", "a")
@@ -298,13 +302,13 @@ def test_decode_member_decodes_only_that_field() -> None:
 def test_read_status_returns_the_well_formed_fields(
     body: Any, expected: raw_json.Status | None, indent: int | None
 ) -> None:
-    """When a body is a Status, pretty-printed or not, it should be read as far as it is well-formed."""
+    """When a response body is a metav1.Status, `read_status` should return its valid fields and skip malformed ones."""
     assert raw_json.read_status(json.dumps(body, indent=indent).encode()) == expected
 
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"{", b"\xff", b"null"])
 def test_non_object_body_is_not_a_status(body: bytes) -> None:
-    """When a response body is not a JSON object, it should return None instead of a Status."""
+    """When a response body is not a JSON object, for example HTML, `read_status` should return None."""
     assert raw_json.read_status(body) is None
 
 

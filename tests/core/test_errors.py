@@ -43,7 +43,9 @@ def test_api_error_message_starts_with_status_and_reason(error: ApiError, text: 
     ],
 )
 def test_expiry_is_detected_by_status_or_reason(error: ApiError, expired: bool) -> None:
-    """When a resourceVersion is too old, it should be detected by the status or reason, and not by the message."""
+    """When an ApiError has status 410 or reason Expired, its `expired` property should be true. The message "too old
+    resource version" alone should not be enough.
+    """
     assert error.expired is expired
 
 
@@ -67,7 +69,9 @@ def test_expiry_is_detected_by_status_or_reason(error: ApiError, expired: bool) 
     ],
 )
 def test_every_form_of_version_too_large_is_detected(error: ApiError, too_large: bool) -> None:
-    """When a resourceVersion is ahead of the server, it should detect each form of that error, but not a plain 504."""
+    """When an ApiError says in its causes or its message that the resourceVersion is too large, `version_too_large`
+    should be true. For an ordinary 504 it should be false.
+    """
     assert error.version_too_large is too_large
 
 
@@ -100,7 +104,9 @@ def test_errors_survive_copy_and_pickle(
 
 
 def test_only_not_found_is_a_key_error() -> None:
-    """When code catches KeyError, it should catch a missing object, but not a quarantined one or an unsynced cache."""
+    """When code has `except KeyError`, it should catch NotFoundError, but not QuarantinedError (the object exists but
+    is invalid) or NotSyncedError.
+    """
     assert issubclass(errors.NotFoundError, KeyError)
     for kind in (errors.QuarantinedError, errors.NotSyncedError, errors.IncompleteError, errors.ApiError):
         assert not issubclass(kind, KeyError)

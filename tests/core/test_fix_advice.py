@@ -32,8 +32,8 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
     ],
 )
 def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
-    """When an invalid field's valid values never need JSON escaping, as with a duration, `advice` should suggest a
-    short kubectl patch without sed that sends the same value as the command from `fix_commands()`.
+    """When an invalid field is a duration or an enum, `advice()` should suggest a short kubectl patch that does not
+    escape the new value with sed. The short command should send the same value as the one from `fix_commands()`.
     """
     invalid = entry(*problems(check, spec))
     (shown,) = fix_commands.advice(invalid).commands
@@ -59,8 +59,8 @@ def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec:
     ],
 )
 def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
-    """When patching an invalid field safely needs a shell pipeline, as for an arbitrary string, `advice` should name
-    the field and suggest kubectl edit, while `fix_commands()` still returns a kubectl patch.
+    """When a kubectl patch for an invalid field would need a shell pipeline to escape the new value, `advice()` should
+    suggest kubectl edit instead. `fix_commands()` should still return the patch.
     """
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
@@ -80,8 +80,8 @@ def test_status_is_edited_through_the_subresource() -> None:
 @pytest.mark.parametrize(("path", "reason"), [((), "no fix command: why"), (("a",), "no fix command for a: why")])
 @pytest.mark.parametrize("key", ["a/b", "not a name"])
 def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, key: str) -> None:
-    """When every Problem of an object sets `no_command` (why no patch can fix it), kubectl edit should not be suggested
-    either, and that reason should be reported even if the object's name is also invalid.
+    """When an object's only validation error is marked as not patchable (`no_command="why"`), `advice()` should not
+    suggest kubectl edit either. `gap()`, which explains why there is no command, should give that reason.
     """
     invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)

@@ -77,13 +77,15 @@ def test_command_patches_only_the_invalid_field():
     ],
 )
 def test_command_addresses_the_object_as_kubectl_does(resource, key, start):
-    """When a resource is built in or custom, namespaced or cluster-scoped, it should be named in kubectl's syntax."""
+    """When `fix_commands()` suggests a patch for an invalid object, it should name the object in kubectl's syntax, such
+    as `pods web-0 -n team-a` or `nodes n1`.
+    """
     (command,) = entry(DRAIN, resource=resource, key=key).fix_commands()
     assert shlex.split(command)[: len(start)] == start
 
 
 def test_one_command_for_the_spec_and_one_for_the_status():
-    """When both the spec and the status are invalid, it should return one command for each."""
+    """When both the spec and the status are invalid, `fix_commands()` should return one kubectl patch for each."""
     status = Problem(("status", "lastSeen"), "0", "no string", "time")
     first, second = entry(status, DRAIN, Problem(("spec", "size"), '""', "empty", QUANTITY)).fix_commands()
     assert payload(first) == {"spec": {"nodeDrainTimeout": "$VALUE2", "size": "$VALUE3"}}
@@ -196,13 +198,15 @@ def test_field_name_with_an_emoji_uses_a_merge_patch():
 
 
 def test_patch_tests_the_exact_digits_of_a_number():
-    """When the old value is a number, the patch should test for it digit by digit."""
+    """When the invalid value is a number such as 1.000000009e+09, the `test` operation of the suggested JSON patch
+    should contain the number exactly as it is stored.
+    """
     (command,) = entry(Problem(("spec", "l", 0), "1.000000009e+09", "no")).fix_commands()
     assert '"value":1.000000009e+09}' in command
 
 
 def test_in_one_json_patch_all_tests_come_before_all_changes():
-    """When a JSON patch changes several fields, it should test all of them before the first change."""
+    """When a suggested JSON patch repairs several fields, all `test` operations should precede the first `replace`."""
     (command,) = entry(DRAIN, Problem(("spec", "groups", 0), "0", "no")).fix_commands()
     assert [(op["op"], op["path"]) for op in payload(command)] == [
         ("test", "/spec/nodeDrainTimeout"),
@@ -238,8 +242,8 @@ def test_field_inside_a_replaced_value_is_not_patched():
     ],
 )
 def test_missing_command_is_explained(problems, key, version, says):
-    """When no kubectl patch can repair an object, for example because the invalid field is unknown, `fix_commands()`
-    should be empty and `gap` should say why.
+    """When no kubectl patch can be suggested, for example because the error does not say which field is invalid,
+    `fix_commands()` should be empty and `gap()` should return the explanation.
     """
     bad = entry(*problems, key=key, version=version)
     assert bad.fix_commands() == ()
@@ -247,8 +251,8 @@ def test_missing_command_is_explained(problems, key, version, says):
 
 
 def test_problems_without_a_path_are_counted_but_not_patched():
-    """When only one of an object's two problems names a field, `fix_commands()` should return one command, and `gap`
-    should say that 1 of 2 problems is not covered.
+    """When an object has two validation errors and only one names a field, `fix_commands()` should return one kubectl
+    patch. The explanation from `gap()` should say that "1 of 2 problems" has no command.
     """
     bad = entry(DRAIN, Problem((), "", "ValueError"))
     assert len(bad.fix_commands()) == 1
@@ -357,7 +361,9 @@ def assert_asks_first(shell: Shell, command: str) -> None:
 
 @pytest.mark.parametrize("text", NASTY, ids=ascii)
 def test_hostile_strings_cannot_escape_shell_quoting(shell: Shell, text: str):
-    """When field names, values and descriptions contain shell syntax, it should keep them quoted in a real shell."""
+    """When an invalid field's name, value or description contains shell syntax, pasting the suggested kubectl command
+    into a real shell should not execute that syntax.
+    """
     for path in (("spec", text), ("spec", "l", 0), ("spec", "plain")):
         for command in entry(Problem(path, json.dumps(text), "no", text)).fix_commands():
             assert_asks_first(shell, command)
@@ -394,8 +400,8 @@ def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: li
     ],
 )
 def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
-    """When `$VALUE` contains quotes or backslashes, the suggested kubectl patch should send exactly that string, unless
-    the value is JSON of another type that the field accepts.
+    """When a user runs a suggested kubectl patch with quotes or backslashes in `$VALUE`, it should send exactly that
+    string. If the field also accepts integers, `VALUE=-5` should be sent as a number.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
@@ -443,8 +449,8 @@ def at(tree: object, path: FieldPath) -> object:
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
 def test_expected_types_determine_quoting(expected: str, types, sent: object):
-    """When a Problem lists JSON types in `expected_types`, they should decide whether the suggested kubectl patch
-    quotes the value, whatever the description in `expected` says.
+    """When a validation error has `expected_types=("string",)`, the suggested kubectl patch should send 3 as a string,
+    and with "integer" as a number. The free-text description in `expected` should have no effect.
     """
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
@@ -452,8 +458,8 @@ def test_expected_types_determine_quoting(expected: str, types, sent: object):
 
 
 def test_field_with_no_command_is_not_patched():
-    """When a Problem sets `no_command` (why no patch can fix it), `fix_commands()` should patch only the other invalid
-    fields, and `gap` should report that reason.
+    """When one invalid field is marked as not patchable (`no_command="it is a list"`), `fix_commands()` should patch
+    only the other invalid fields. `gap()` should explain why that field was left out.
     """
     bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
     assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]

@@ -28,7 +28,9 @@ class Awaited:
     "function", [coroutine, generator, Awaited(), Awaited().__call__, Awaited, AsyncMock(), Mock(), dict, lambda: 0]
 )
 def test_is_asynchronous_agrees_with_the_call_result(function: Any, wrapped: bool) -> None:
-    """When a callable returns a coroutine or an async generator, and only then, it should count as asynchronous."""
+    """When calling a function yields a coroutine or an async generator, `is_asynchronous` should return True for that
+    function, and otherwise False.
+    """
     result = function()
     if inspect.iscoroutine(result):
         result.close()

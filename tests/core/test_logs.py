@@ -50,7 +50,9 @@ async def troubles(stack: AsyncExitStack) -> str:
 
 
 async def test_messages_name_the_server_if_there_are_several(caplog: pytest.LogCaptureFixture) -> None:
-    """When a process uses two API servers instead of one, it should prefix each log message with the address."""
+    """When a process uses two API servers, each log message should start with the address of the server that it is
+    about. With one server there should be no prefix.
+    """
     caplog.set_level(logging.INFO, "informer")
     async with AsyncExitStack() as stack:
         first = await troubles(stack)

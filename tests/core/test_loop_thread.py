@@ -116,8 +116,8 @@ def test_call_propagates_context_variables_and_errors():
 
 
 def test_callback_runs_in_the_calling_thread():
-    """When a coroutine under `LoopThread.run` passes a function to `call_back`, the function should run in the thread
-    that called `run`, and be able to use the LoopThread again.
+    """When a thread runs a coroutine on a background event loop with `LoopThread.run`, and the coroutine awaits
+    `call_back(f)`, `f` should run in the calling thread. `f` should be able to use the LoopThread too.
     """
     with started() as thread:
         assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()
@@ -130,8 +130,8 @@ def test_callback_runs_in_the_calling_thread():
 
 @pytest.mark.parametrize("where", ["waiting", "callback"])
 def test_ctrl_c_cancels_the_call_and_runs_its_cleanup(where):
-    """When Ctrl-C interrupts `LoopThread.run`, it should cancel the coroutine and run the callbacks of its `finally`
-    block before raising KeyboardInterrupt.
+    """When Ctrl-C interrupts a thread that waits for a coroutine in `LoopThread.run`, the coroutine should be
+    cancelled, and its `finally` block should finish before KeyboardInterrupt is raised.
     """
     events = []
 
@@ -169,7 +169,9 @@ def test_close_fails_a_running_call():
 
 
 def test_system_exit_on_the_loop_reaches_the_caller():
-    """When code on the loop calls sys.exit(), it should raise that in the caller and reject later calls."""
+    """When a function passed to `LoopThread.call` raises SystemExit in the background thread, the caller should get
+    that SystemExit. Later calls should raise InformerError.
+    """
 
     def leave():
         raise SystemExit(3)
@@ -185,7 +187,7 @@ def test_system_exit_on_the_loop_reaches_the_caller():
 
 
 def test_executor_jobs_use_daemon_threads():
-    """When the loop runs a job in its default executor, it should use a daemon thread."""
+    """When code on the event loop of a `LoopThread` calls `asyncio.to_thread`, the job should run in a daemon thread."""
     with started() as thread:
         assert thread.run(lambda _: asyncio.to_thread(threading.current_thread)).daemon
 

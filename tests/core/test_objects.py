@@ -51,13 +51,13 @@ def test_parse_keeps_the_identity_and_the_bytes() -> None:
     [b"", b"null", b"[]", b"{}", b'{"metadata":{}}', b'{"metadata":{"name":""}}', b'{"metadata":{"name":42}}', b"{"],
 )
 def test_parse_rejects_input_without_a_name(raw: bytes) -> None:
-    """When the input is not a JSON object with a name, it should be rejected."""
+    """When `KubeObject.parse` gets anything but a JSON object with `metadata.name`, it should raise ValueError."""
     with pytest.raises(ValueError, match="no Kubernetes object with a name"):
         KubeObject.parse(raw)
 
 
 def test_each_read_returns_a_new_copy() -> None:
-    """When a field is read, it should return a new copy, so that modifying it affects no other reader."""
+    """When code modifies the result of `obj["spec"]` or `obj.to_dict()`, the KubeObject should stay unchanged."""
     obj = KubeObject.parse(compact(POD))
     assert obj.to_dict() == POD
     obj.to_dict()["spec"]["zero"] = 1
@@ -71,7 +71,9 @@ def test_each_read_returns_a_new_copy() -> None:
 
 
 def test_reading_invalid_json_raises_value_error() -> None:
-    """When the bytes are not valid JSON, it should raise ValueError on reads, but keep the metadata readable."""
+    """When the spec of a KubeObject is not valid JSON, `obj["spec"]` should raise ValueError, while `obj.metadata`
+    should still work.
+    """
     obj = KubeObject(b'{"metadata":{"name":"a","labels":{"x":"y"}},"spec":NaN}', "a")
     for read in (obj.to_dict, lambda: obj["spec"], lambda: obj.get("spec")):
         with pytest.raises(ValueError, match="not readable as JSON"):
@@ -90,14 +92,14 @@ def test_metadata_are_decoded_once() -> None:
 
 
 def test_object_is_immutable() -> None:
-    """When an attribute is assigned, it should raise AttributeError."""
+    """When code assigns to an attribute of a KubeObject, such as `obj.name`, it should get AttributeError."""
     obj = KubeObject.parse(compact(POD))
     with pytest.raises(AttributeError):
         obj.name = "b"  # type: ignore[misc]
 
 
 def test_objects_with_equal_bytes_are_equal() -> None:
-    """When two objects have the same bytes, it should treat them as equal, even if only one has been decoded."""
+    """When two KubeObjects have the same JSON bytes, they should be equal, even if only one has decoded its metadata."""
     one, other = KubeObject.parse(compact(POD)), KubeObject.parse(compact(POD))
     assert one.metadata.labels
     assert one == other
@@ -113,7 +115,7 @@ def test_repr_shows_no_content() -> None:
 
 
 def test_gc_does_not_track_objects() -> None:
-    """When an object is created or its metadata is read, it should not be tracked by the garbage collector."""
+    """When a KubeObject is created or its metadata is read, Python's garbage collector should not track the object."""
     obj = KubeObject.parse(compact(POD))
     assert not gc.is_tracked(obj)
     assert obj.metadata.labels
@@ -197,7 +199,9 @@ def test_reserialized_object_has_the_same_content(
 
 @pytest.mark.parametrize(("one", "other"), list(itertools.permutations(["1", "1.0", "true", '"1"', "null", "[1]"], 2)))
 def test_different_json_types_are_different_content(one: str, other: str) -> None:
-    """When a value changes its type or is absent, it should count as different, although `1 == 1.0 == True`."""
+    """When a field is 1 in one object and 1.0, true or absent in another, `same_content` should return False, although
+    `1 == 1.0 == True` in Python.
+    """
     text = '{"metadata":{"name":"a"},"spec":{"x":%s}}'
     assert not same_content((text % one).encode(), (text % other).encode())
     assert not same_content((text % one).encode(), b'{"metadata":{"name":"a"},"spec":{}}')
@@ -266,7 +270,9 @@ def test_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
 
 
 def test_meta_attribute_error_points_to_metadata() -> None:
-    """When somebody writes `obj.meta`, as with kopf, the error should say what is in the metadata and what is not."""
+    """When code reads `obj.meta`, as in kopf, the AttributeError should suggest `obj.metadata`, and say that name,
+    namespace and uid are on the object itself.
+    """
     obj = KubeObject.parse(b'{"metadata": {"name": "a"}}')
     with pytest.raises(
         AttributeError, match=r"read obj\.metadata .*; name, namespace and uid are on the object itself"
@@ -285,7 +291,9 @@ def test_meta_attribute_error_points_to_metadata() -> None:
     ],
 )
 def test_metadata_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
-    """When somebody writes `obj.metadata.managed_fields`, as with other clients, the error should say where it is."""
+    """When code reads `obj.metadata.managed_fields`, as with other clients, the AttributeError should suggest
+    `obj['metadata']['managedFields']`.
+    """
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "managedFields": []}}')
     with pytest.raises(AttributeError, match=re.escape(f"ObjectMeta has no attribute {name!r}; read {hint}")):
         getattr(obj.metadata, name)
@@ -431,7 +439,9 @@ def test_object_reads_like_a_dict() -> None:
     ],
 )
 def test_no_value_in_a_traceback_with_locals(use: Callable[[KubeObject], object]) -> None:
-    """When reading an object fails, no frame below the caller's should hold its bytes: Rich and Sentry print local variables."""
+    """When reading a field of a Secret raises, no local variable in the traceback should show the Secret's data,
+    because Rich and Sentry print local variables.
+    """
     one = KubeObject.parse(SECRET)
     with pytest.raises(Exception) as caught:
         use(one)
@@ -443,7 +453,7 @@ def test_no_value_in_a_traceback_with_locals(use: Callable[[KubeObject], object]
 
 
 def test_sentry_and_devtools_show_only_the_repr() -> None:
-    """When Sentry or devtools show an object, as one of the local variables of a traceback, it should be as short as its repr."""
+    """When Sentry or devtools format a KubeObject for a Secret, they should get its repr, which omits the data."""
     one = KubeObject.parse(SECRET)
     assert one.__sentry_repr__() == "".join(one.__pretty__(fmt=repr, skip_exc=Exception)) == repr(one)
     assert "hunter2" not in repr(one)

@@ -41,7 +41,9 @@ def entry(*problems: Problem, resource: Resource = NODEPOOLS, raw: bytes | None 
     ],
 )
 def test_path_text_quotes_special_names_in_brackets(path, text):
-    """When a field path is formatted, it should join plain names with dots and quote other names in brackets."""
+    """When `path_text` formats a field path, it should join plain names with dots and put other names in brackets, as
+    in `spec.limits["example.test/gpu"]`.
+    """
     assert path_text(path) == text
     assert Problem(path, "1", "r").path_text == text
 
@@ -77,7 +79,7 @@ def test_excerpt_of_a_json_text_that_fits_is_equal_json(value, ascii_only):
 
 @pytest.mark.parametrize("text", ["0", "false", '""', "null", "[]", "{}", "true", "9007199254740993", "1e400", "NaN"])
 def test_short_value_is_shown_unchanged(text):
-    """When a value is short, it should be shown unchanged, even if it is falsy or not strict JSON."""
+    """When an invalid field has a short value such as 0, null or NaN, the error message should show it unchanged."""
     problem = Problem(("spec", "x"), text, "bad")
     assert problem.value == text
     assert str(problem) == f"spec.x is {text}: bad"
@@ -117,7 +119,9 @@ def test_a_shown_value_is_equal_json(text: str) -> None:
 
 
 def test_problem_shortens_and_cleans_whatever_a_check_writes():
-    """When a Problem is created with very long strings or control characters, it should truncate and escape them."""
+    """When a `Problem` (the report of one invalid field) is given very long strings or control characters, it should
+    truncate and escape them.
+    """
     problem = Problem(["spec", "x"], "y" * 10_000, "a\nb\x1b[31m" + "z" * 10_000, "é" * 10_000)
     assert problem.path == ("spec", "x")
     for text in (problem.value, problem.reason, problem.expected, str(problem)):
@@ -127,7 +131,9 @@ def test_problem_shortens_and_cleans_whatever_a_check_writes():
 
 
 def test_summary_names_each_field_with_value_and_reason_in_one_line():
-    """When several fields are invalid, it should name each with its value and reason, in one line."""
+    """When an object has several invalid fields, `QuarantinedObject.summary` should give the path, value and error of
+    each, all in one line.
+    """
     bad = entry(Problem(("spec", "a"), '"1"', "missing unit", DURATION), Problem(("spec", "b"), "0", "no string"))
     assert bad.summary == 'spec.a is "1": missing unit (expected: a duration such as 10m); spec.b is 0: no string'
     assert "clusters/pool-a exists but is quarantined: spec.a" in str(QuarantinedError(bad))
@@ -191,7 +197,9 @@ def test_to_dict_after_the_bytes_were_dropped_says_so():
 
 
 def test_annotations_are_kept_only_in_the_raw_json():
-    """When an object is quarantined, it should drop the annotations from `metadata`, but return them from `to_dict`."""
+    """When an invalid object is kept as a `QuarantinedObject`, its `metadata.annotations` should be empty, while
+    `to_dict()` should still include the annotations.
+    """
     raw = b'{"metadata":{"name":"pool-a","annotations":{"big":"x"},"labels":{"a":"b"}}}'
     obj = KubeObject.parse(raw)
     bad = QuarantinedObject(NODEPOOLS, "pool-a", "", "1", (), NOW, NOW, 1, obj.metadata, raw)
@@ -233,7 +241,9 @@ def test_repr_has_neither_bytes_nor_values():
     ids=["none", "one", "many", "escape"],
 )
 def test_termination_names_the_finalizers(finalizers: tuple[str, ...], words: str) -> None:
-    """When a quarantined object is terminating, it should name the remaining finalizers."""
+    """When an invalid object has a deletionTimestamp, the message in `QuarantinedObject.termination` should say that
+    the object is terminating and list its finalizers.
+    """
     metadata = ObjectMeta(finalizers=finalizers, deletion_timestamp="2026-01-01T00:00:00Z")
     assert evolve(entry(), metadata=metadata).termination == words
 
@@ -275,7 +285,9 @@ def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
 
 
 def test_custom_check_shows_expected_for_a_sensitive_object():
-    """When a custom FieldCheck rejects a sensitive object, it should show what is expected and hide the value."""
+    """When a user's `FieldCheck` rejects a field of a Secret, the error summary should name the field and describe the
+    valid values, but hide the actual value.
+    """
     check = FieldCheck("data.tier", lambda raw: f"{raw!r} is no tier", "gold or silver")
     raw = b'{"metadata":{"name":"a"},"data":{"tier":"planted"}}'
     bad = entry(*check(KubeObject(raw, "a")), resource=SECRETS, raw=raw)
@@ -303,6 +315,8 @@ def test_expected_types_survive_a_pickle_that_has_none():
 
 @pytest.mark.parametrize("types", ["string", ("int",), (str,)])
 def test_unknown_expected_types_are_rejected(types):
-    """When `expected_types` is not a tuple of JSON type names, it should raise an error that lists the valid names."""
+    """When `Problem` gets `expected_types` that are not a tuple of JSON type names, such as `("int",)`, it should raise
+    a ValueError that lists the valid names.
+    """
     with pytest.raises(ValueError, match="'string', 'integer'"):
         Problem(("spec",), "0", "no", expected_types=types)

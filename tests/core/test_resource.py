@@ -59,14 +59,18 @@ def test_qualified_name_round_trips(text: str, resource: Resource, path: str) ->
     ],
 )
 def test_parse_rejects_a_malformed_name(text: str) -> None:
-    """When a string is not a qualified resource name, it should be rejected with the expected form."""
+    """When `Resource.parse` gets a name that is not of the form plural.version.group, such as "deployments.apps", it
+    should raise a ValueError that says what is expected.
+    """
     with pytest.raises(ValueError, match=r"plural\.version\.group|plain lower-case name"):
         Resource.parse(text)
 
 
 @pytest.mark.parametrize("part", ["", ".", "..", "a/b", "a b", "ä", "a%2f", "a?b", "NodePools"])
 def test_part_that_is_not_url_safe_is_rejected(part: str) -> None:
-    """When a group, version or plural cannot be a URL path segment, it should be rejected by name."""
+    """When the group, version or plural of a `Resource` is not a valid URL path segment, such as "a/b", the ValueError
+    should say which of the three is wrong.
+    """
     with pytest.raises(ValueError, match="plural"):
         Resource("example.test", "v1", part)
     with pytest.raises(ValueError, match="version"):
@@ -101,7 +105,9 @@ def test_part_that_is_not_url_safe_is_rejected(part: str) -> None:
 def test_path_includes_the_scope_and_escapes_the_name(
     resource: Resource, namespace: str | None, name: str | None, path: str
 ) -> None:
-    """When a URL path is built, it should include the namespace and keep the name within one segment."""
+    """When `Resource.path` builds a URL path, it should include the namespace, if any, and URL-escape the object's
+    name.
+    """
     assert resource.path(namespace, name) == path
 
 
@@ -177,7 +183,9 @@ def test_cluster_scoped_resource_rejects_a_namespace() -> None:
     ["nodes.v1", "resourceslices.v1.resource.k8s.io", "servicecidrs.v1.networking.k8s.io", "crds.v1.example.test"],
 )
 def test_parse_knows_the_scope_of_built_in_resources(name: str) -> None:
-    """When a resource is one of Kubernetes' own, its name should be enough to know that it is cluster-scoped."""
+    """When `Resource.parse` gets a built-in cluster-scoped resource such as "nodes.v1", `namespaced` should be False.
+    An unknown resource should count as namespaced.
+    """
     assert Resource.parse(name).namespaced is (name == "crds.v1.example.test")
 
 

@@ -57,7 +57,7 @@ LABELS = {"app": "web", "tier": "", "example.test/zone": "a", "replicas": "12", 
     ],
 )
 def test_label_selectors_match_as_on_the_server(text: str, expected: bool):
-    """When labels are matched, it should agree with the API server's rules."""
+    """When `compile_label_selector` gets a selector such as `app!=db`, it should match labels as the API server does."""
     assert compile_label_selector(text)(LABELS) is expected
 
 

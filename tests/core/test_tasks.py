@@ -23,7 +23,9 @@ async def note(log: list[str], text: str) -> str:
 
 
 async def test_tasks_begin_later_and_in_order() -> None:
-    """When tasks are created, they should begin in the next turn of the loop, in their order and under their names."""
+    """When the library's `create_task` creates tasks, they should not start until the next iteration of the event loop.
+    They should then start in creation order and have the given names.
+    """
     log: list[str] = []
     async with TaskGroup() as group:
         tasks = [create_task(note(log, "a"), name="a"), group.create_task(note(log, "b"), name="b")]

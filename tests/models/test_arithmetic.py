@@ -17,7 +17,9 @@ def test_duration_at_a_unit_boundary_is_formatted_as_in_go(text):
 
 
 def test_duration_arithmetic_returns_a_duration_or_a_ratio():
-    """When arithmetic yields a length of time, it should be a Duration, and a ratio should stay a number."""
+    """When durations are added, subtracted or scaled, the result should be a Duration. Dividing one duration by another
+    should give a plain number.
+    """
     ten, four = Duration(minutes=10), timedelta(minutes=4)
     assert [str(one) for one in (ten + four, four - ten, ten * 2, ten / four)] == ["14m0s", "-6m0s", "20m0s", "2.5"]
     assert [str(one) for one in divmod(ten, four)] == ["2", "2m0s"]
@@ -41,7 +43,9 @@ def test_duration_arithmetic_returns_a_duration_or_a_ratio():
     ],
 )
 def test_quantity_keeps_the_notation_of_its_first_operand(compute, text):
-    """When a quantity is parsed or computed, it should be formatted in the notation of its first non-zero operand."""
+    """When a Quantity is printed, it should keep the notation that it was parsed from, such as 1Ki or 1e3. The result
+    of arithmetic should use the notation of the first non-zero operand.
+    """
     assert str(compute()) == text
 
 

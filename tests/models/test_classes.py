@@ -33,7 +33,7 @@ def test_attributes_after_init_false_are_read():
 
 
 def test_self_in_a_generic_class_keeps_its_type_arguments():
-    """When a generic class contains `Self`, the nested value should have the same type arguments."""
+    """When a field is a generic `Link[int]` that has `next: Self`, `next` should be validated as a `Link[int]` too."""
     item = TypeVar("item")
 
     @attrs.define

@@ -91,7 +91,9 @@ def state(value: Any) -> Any:
 @pytest.mark.parametrize("package", ["kubernetes", "kubernetes.aio", "kubernetes_asyncio"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_instance_matches_the_clients_deserializer(package, kind):
-    """When an object is read into a client's class, the instance should be what that client's deserializer returns."""
+    """When `Reader` decodes JSON into a Kubernetes client class such as V1Pod, the result should equal what that
+    client's own deserializer returns.
+    """
     client = client_of(package)
     reader = Reader(getattr(client, kind), THINGS)
     for seed in range(10):
@@ -121,7 +123,9 @@ def test_instances_share_nothing(official):
 
 @pytest.mark.long
 def test_a_subclass_keeps_its_own_state(official):
-    """When a subclass adds a default or a `model_post_init`, each instance should get its own."""
+    """When `Reader` decodes into a user's subclass of V1ContainerPort, instances should not share a mutable default,
+    and the subclass's `model_post_init` should run.
+    """
 
     class Noted(official.V1ContainerPort):
         notes: list[str] = []  # noqa: RUF012 - pydantic copies it

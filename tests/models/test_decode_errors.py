@@ -59,7 +59,7 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
     ],
 )  # fmt: skip
 def test_msgspec_error_yields_the_field_path(spec, path, value, expected):
-    """When msgspec rejects a field, it should report the path, value and expected type."""
+    """When `problems_of` gets a msgspec validation error, it should report the field's path, value and expected type."""
     assert msgspec_problems(spec) == [(path, value, expected)]
 
 
@@ -73,8 +73,8 @@ def test_missing_top_level_field_is_reported(raw):
 
 
 def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
-    """When only the spec was decoded, so that msgspec's error names `count` instead of `spec.count`, `problems_of`
-    should report no field path, because a patch of that path would be wrong.
+    """When a user decodes only the spec, so that msgspec's error names `count` instead of `spec.count`, `problems_of`
+    should report no field path. A kubectl patch of `count` would change the wrong field.
     """
     raw = b'{"spec":{"count":"x"}}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -85,7 +85,9 @@ def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
 
 
 def test_unknown_field_has_no_command_since_no_value_would_help():
-    """When msgspec rejects an unknown field, it should report a problem without a path."""
+    """When msgspec rejects an unknown field, `problems_of` should report no field path, so that no kubectl patch is
+    suggested. No new value would make that field valid.
+    """
 
     class Strict(msgspec.Struct, forbid_unknown_fields=True):
         a: int = 0
@@ -122,13 +124,15 @@ RAW = json.dumps({"spec": {"a": 0, "l": [1, {"x": None}], "m": {"k/1": "v"}, "dr
     ],
 )
 def test_pydantic_error_yields_the_field_path(detail, path, value):
-    """When pydantic rejects a field, it should report the path only if it applies to the object."""
+    """When `problems_of` gets a pydantic error, it should report the error's `loc` as the field path, but only if that
+    location matches the object's JSON.
+    """
     (problem,) = problems_of(PydanticLike(detail), RAW)
     assert (problem.path, problem.value) == (path, value)
 
 
 def test_each_pydantic_error_becomes_a_problem():
-    """When pydantic rejects several fields, it should report all of them."""
+    """When a pydantic error lists several invalid fields, `problems_of` should report each of them."""
     found = problems_of(
         PydanticLike({"loc": ("spec", "a"), "msg": "x", "type": "t"}, {"loc": ("spec", "l"), "msg": "y", "type": "t"}),
         RAW,
@@ -165,7 +169,7 @@ def noted(error: Exception, **attributes: object) -> Exception:
     ],
 )  # fmt: skip
 def test_cattrs_error_yields_the_field_path(error, found):
-    """When cattrs rejects a field that the object has, it should report the path and value."""
+    """When `problems_of` gets a cattrs error about a field of the object, it should report that field's path and value."""
     assert [(p.path, p.value) for p in problems_of(error, RAW)] == found
 
 
@@ -190,7 +194,9 @@ class Liar(Exception):
     ],
 )
 def test_any_other_exception_is_one_problem_without_a_path(error, reason):
-    """When an exception is from no known decoder, it should become one problem without a path."""
+    """When decoding raises an exception that is not from msgspec, pydantic or cattrs, such as KeyError, `problems_of`
+    should report one error without a field path.
+    """
     (problem,) = problems_of(error, RAW)
     assert (problem.path, problem.value, problem.reason) == ((), "", reason)
 
@@ -213,8 +219,8 @@ class Range(msgspec.Struct):
     ],
 )
 def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
-    """When msgspec rejects a map key, or does not say which value in the spec is invalid, `problems_of` should rule out
-    suggesting a kubectl patch, which would also replace the valid values.
+    """When a msgspec error points at the whole spec instead of one value in it, no kubectl patch should be suggested,
+    because replacing the spec would also overwrite its valid values.
     """
     raw = f'{{"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -225,7 +231,9 @@ def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
 
 
 def test_invalid_root_key_quotes_nothing_of_the_object():
-    """When a `decode=` function rejects a key of the object itself, the problem should quote none of the object."""
+    """When msgspec rejects the name of a top-level field, `problems_of` should not quote the whole object as the
+    invalid value.
+    """
     raw = b'{"password": 1}'
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(raw, type=dict[int, int])
@@ -233,8 +241,8 @@ def test_invalid_root_key_quotes_nothing_of_the_object():
 
 
 def test_unresolvable_inner_path_reports_the_outer_map():
-    """When a msgspec error points into a nested map that the object lacks, `problems_of` should report the path of the
-    outer map.
+    """When a msgspec error points at an entry of `it[...].sizes`, but no value in the object's map `it` has `sizes`,
+    `problems_of` should report the map `it` as the invalid field.
     """
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -243,7 +251,9 @@ def test_unresolvable_inner_path_reports_the_outer_map():
 
 
 def test_path_missing_from_the_object_reports_the_whole_object():
-    """When a `decode=` function fails at a path that the object lacks, the problem should be about the whole object."""
+    """When a msgspec error names the field `size` and the object has no such field, `problems_of` should report
+    msgspec's message without a field path.
+    """
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))
     (problem,) = problems_of(caught.value, b'{"spec": {}}', None)
@@ -255,7 +265,9 @@ def test_path_missing_from_the_object_reports_the_whole_object():
 @pytest.mark.parametrize("only_spec", [True, False])
 @pytest.mark.parametrize("content", [{}, {"domain": 1}], ids=str)
 def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
-    """When a decoder validates only the spec, it should get no command that would patch the root of the object."""
+    """When a user's `decode=` function validates only the spec, so that its error names `domain` instead of
+    `spec.domain`, no kubectl patch should be suggested, because it would set the wrong field.
+    """
     model = make(library, domain=(str, REQUIRED))
 
     def decode(raw):
@@ -271,7 +283,10 @@ def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
 
 @pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
 def test_a_decoder_gets_no_valid_copy_of_an_invalid_object(others, expected_calls):
-    """When an optional field is invalid, it should decode again only if the path is ambiguous, and without success."""
+    """When an error about `size` could mean either `size` or `spec.size`, `problems_of` should call the user's
+    `decode=` function once more to find out, and otherwise not at all. The extra call should get an object that is
+    still invalid.
+    """
     model = msgspec.defstruct("Sized", [("size", int, 0)])
     calls, decoded = [], []
 

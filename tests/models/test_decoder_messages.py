@@ -48,8 +48,8 @@ class Strict(msgspec.Struct, forbid_unknown_fields=True):
     ],
 )
 def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected):
-    """When msgspec rejects a value in a `decode=` function, the reported Problem should give the field path and the
-    expected JSON types where they can be determined, and should not guess them.
+    """When msgspec rejects "a" for an int field, the report should name the field and say that an integer is expected.
+    If an error does not reveal the field or the type, the report should omit that part instead of guessing.
     """
     (problem,) = decoded(struct(hint), {"it": value})
     assert summary(problem) == expected
@@ -57,8 +57,8 @@ def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
 def test_error_without_a_type_infers_it_from_the_value(value, expected):
-    """When a msgspec error does not say which type it expected, `problems_of` should expect a string if the invalid
-    value is a string, and rule out suggesting a kubectl patch if the value is a list.
+    """When msgspec rejects a string without naming the expected type, `problems_of` should assume that the field takes
+    a string. If the rejected value is a list, no kubectl patch should be suggested.
     """
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())
@@ -115,7 +115,9 @@ def test_key_rejected_by_pydantic_has_no_fix_command():
 
 
 def test_pydantic_path_outside_the_object_is_dropped():
-    """When pydantic's location leads nowhere in the object, the problem should have no path."""
+    """When a pydantic error names a field that is not in the object's JSON, for example because a validator renamed it,
+    the error should be reported without a field path.
+    """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.create_model("Inner", size=(int, ...))
     moved = Annotated[inner, pydantic.BeforeValidator(lambda value: {"size": value["old"]})]

@@ -39,8 +39,8 @@ def is_fast(monkeypatch):
 
 @each_library
 def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
-    """When `Reader` has seen all of an object's field names before, it should decode the object with its generated
-    decoder (the fast path).
+    """When `Reader` decodes the same object three times, it should learn the field names on the first, slow read, and
+    use a faster, generated decoder for the other two.
     """
     item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
     model = make(
@@ -72,8 +72,8 @@ def test_leaf_type_in_a_tuple_takes_the_fast_path(is_fast):
 
 
 def test_fast_path_prefers_the_declared_spelling(is_fast):
-    """When objects call the attribute `pod_ip` by different JSON names, the generated decoder (the fast path) should
-    handle the first name seen, `podIP`, and switch to the default name `podIp` once an object has that.
+    """When objects store the attribute `pod_ip` as `podIP`, `Reader` should optimize its decoder for that JSON name.
+    Once an object has the standard camelCase name `podIp`, it should optimize for that name instead.
     """
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
@@ -102,16 +102,16 @@ def test_remembered_spellings_are_bounded():
     ],
 )
 def test_ignored_keys_are_bounded(library, keys, fast, is_fast):
-    """When an object has more than MAX_IGNORED_KEYS fields that the model does not declare, or a field name with a
-    quote, `Reader` should not decode it with its generated decoder (the fast path).
+    """When an object has more than MAX_IGNORED_KEYS fields that the model class does not declare, `Reader` should keep
+    using its slow decoder. An undeclared field with a quote in its name should have the same effect.
     """
     reader = Reader(make(library, size=(int, 0)), THINGS)
     assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
 
 
 def test_precheck_is_regenerated_with_backoff(monkeypatch):
-    """When 30 objects each have a new field name, `Reader` should regenerate the msgspec decoder that runs before
-    pydantic only twice. Without new field names it should not regenerate the decoder at all.
+    """When 30 objects in a row each have a new field name, `Reader` should rebuild its fast decoder for a pydantic
+    model only twice, not 30 times. Objects without new field names should cause no rebuild.
     """
     reader = Reader(make("pydantic", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
@@ -133,8 +133,8 @@ def test_fast_path_is_generated_once(monkeypatch):
 
 
 def test_client_class_needs_no_learning(is_fast):
-    """When the model is a Kubernetes client class such as V1Toleration, `Reader` should use its generated decoder (the
-    fast path) even for the first object with an unknown field.
+    """When `Reader` decodes into a Kubernetes client class such as V1Toleration, it should use its fast decoder from
+    the very first object, even if that object has an unknown field.
     """
     from kubernetes_asyncio.client import V1Toleration
 

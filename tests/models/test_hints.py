@@ -83,14 +83,18 @@ class Box(Generic[T]):
     ],
 )
 def test_missing_field_describes_its_valid_values(library, hint, words, json_types):
-    """When a required field is missing, its problem should describe the valid values in words and as JSON types."""
+    """When a required field such as a `Literal["a", "b"]` is missing, the report should describe the valid values ("one
+    of a, b") and give their JSON type (string).
+    """
     (problem,) = problems(holder(hint, library), {})
     assert (problem.expected, problem.expected_types) == (words, json_types)
 
 
 @each_library
 def test_literal_with_none_is_optional(library):
-    """When a Literal includes None, the field may be absent, and its other values should decide the JSON type."""
+    """When a field is a `Literal["a", None]`, it should be optional. The report for an invalid value should say that a
+    string is expected.
+    """
     model = holder(Literal["a", None], library)
     assert read(model, {}).it is None
     assert problems(model, {"it": 5})[0].expected_types == ("string",)
@@ -104,7 +108,9 @@ def test_array_like_class_is_read_from_an_array(hint):
 
 
 def test_error_names_the_first_invalid_field_or_the_root():
-    """When an object is invalid, the exception should name the first invalid field, or say that it is the root."""
+    """When an object cannot be decoded into its model class, the UnfitError should name the first invalid field. If no
+    single field is at fault, it should say "at its root".
+    """
 
     @attrs.define
     class Never:
@@ -131,7 +137,9 @@ def test_error_names_the_first_invalid_field_or_the_root():
     ],
 )
 def test_constructor_error_gives_its_message_or_its_line(error, reason):
-    """When a constructor raises, a ValueError's message should be the reason, and anything else should name its line."""
+    """When a model's `__post_init__` raises `ValueError("too big")`, the reported reason should be "too big". For other
+    exceptions, such as KeyError, the reason should include the file and line that raised.
+    """
 
     @dataclasses.dataclass
     class Spec:
@@ -143,7 +151,9 @@ def test_constructor_error_gives_its_message_or_its_line(error, reason):
 
 
 def test_class_validator_reports_only_the_offending_field():
-    """When a class-level validator rejects one optional field, it should report only that field."""
+    """When `__attrs_post_init__` raises because the optional field `size` is negative, `Reader` should report only
+    `size` as invalid, although the exception does not name that field.
+    """
 
     @attrs.define
     class Spec:
@@ -189,7 +199,9 @@ def test_problems_are_limited_per_list():
     ],
 )
 def test_value_has_exactly_the_hinted_type(hint, value, expected):
-    """When a hint is a less common scalar or container, the attribute should have exactly that type."""
+    """When a field is annotated with a type such as tuple, set or OrderedDict, its decoded value should have exactly
+    that type.
+    """
     found = read(holder(hint), {"it": value}).it
     assert (type(found), found) == (type(expected), expected)
 
@@ -200,14 +212,16 @@ def test_timestamp_without_a_time_zone_is_invalid():
 
 
 def test_null_for_raw_json_gives_the_default():
-    """When an attribute is undecoded JSON, null should give its default, and a list should keep a null item."""
+    """When a `msgspec.Raw` field is null, it should get its default. A null item in a `list[msgspec.Raw | None]` should
+    be read as None.
+    """
     model = make("msgspec", it=(msgspec.Raw, msgspec.Raw(b"0")), all=(list[msgspec.Raw | None], REQUIRED))
     found = read(model, {"it": None, "all": [None, 1]})
     assert (bytes(found.it), found.all) == (b"0", [None, msgspec.Raw(b"1")])
 
 
 def test_raw_json_does_not_keep_the_object():
-    """When an attribute is undecoded JSON, it should not keep the bytes of the whole object alive."""
+    """When a field is decoded as `msgspec.Raw`, its value should not keep the whole object's JSON in memory."""
     reader, obj = Reader(holder(msgspec.Raw), THINGS), thing({"it": [1]})
     gc.collect()
     before = sys.getrefcount(obj.raw)
@@ -224,7 +238,9 @@ def test_raw_json_does_not_keep_the_object():
     ],
 )
 def test_hint_rejected_by_msgspec_names_the_attribute(hint, why):
-    """When msgspec cannot apply a constraint or read a nested type, a TypeError should name the attribute."""
+    """When a model has a type hint that msgspec does not support, such as a `pattern` constraint on a list, `Reader`
+    should raise a TypeError that names the attribute.
+    """
     with pytest.raises(TypeError, match=rf"Thing\.it cannot be read from JSON: .*{why}"):
         Reader(holder(hint), THINGS)
 
@@ -233,7 +249,9 @@ def test_hint_rejected_by_msgspec_names_the_attribute(hint, why):
 
 
 def test_unbound_type_variable_uses_its_default_or_bound():
-    """When a generic class gets no type argument, its variable's default, bound or constraints should apply."""
+    """When a field's type is a TypeVar and no type argument is given, the value should be validated against the
+    TypeVar's default, bound or constraints, such as `bound=int`.
+    """
     with_default = pytest.importorskip("typing_extensions").TypeVar("D", default=int)
     for variable in (with_default, TypeVar("B", bound=int), TypeVar("C", int, bool)):
         assert read(holder(variable), {"it": 1}).it == 1
@@ -267,7 +285,9 @@ def test_unhashable_or_infinitely_expanding_alias_is_rejected():
 
 
 def test_recursive_alias_keeps_null_only_if_it_allows_none():
-    """When a recursive alias allows None, a map in it should keep a null value; otherwise the entry should be absent."""
+    """When a field has the type `Tree = dict[str, Tree] | None`, a null map entry should be read as None. Without `|
+    None` in the alias, the entry should be dropped.
+    """
     nullable = alias("Tree", typing.Optional[dict[str, "Tree"]])  # noqa: F821, UP045
     assert read(holder(nullable), {"it": {"a": None}}).it == {"a": None}
     assert read(holder(alias("Strict", dict[str, "Strict"])), {"it": {"a": None}}).it == {}  # noqa: F821
@@ -301,7 +321,9 @@ def test_ambiguous_tag_selects_the_first_matching_branch():
 
 
 def test_only_class_of_a_union_keeps_its_default_tag():
-    """When a union has only one class, its Literal attribute should keep its default."""
+    """When a field is `Cat | int` and Cat has `type: Literal["cat"] = "cat"`, an object without `type` should be read
+    as a Cat, because the union has no other class.
+    """
     cat = make("attrs", type=(Literal["cat"], "cat"))
     assert read(holder(cat | int), {"it": {}}).it == cat()
 
@@ -362,7 +384,9 @@ def test_converter_does_not_hide_an_invalid_value(hint, converter, value):
 
 @needs_converter_class
 def test_converter_with_extra_arguments_gets_validated_values():
-    """When a converter also takes the instance or the field, it should get only values that fit the attribute's hint."""
+    """When an int field has an `attrs.Converter` with `takes_self` or `takes_field`, the value should be validated
+    before conversion, so that "5" is rejected even if the converter could parse it.
+    """
     assert read(converted(int, attrs.Converter(lambda it, _: it + 1, takes_self=True)), {"it": 1}).it == 2
     (problem,) = problems(converted(int, attrs.Converter(lambda it, _: int(it), takes_field=True)), {"it": "5"})
     assert problem.path[0] == "it"
@@ -370,7 +394,9 @@ def test_converter_with_extra_arguments_gets_validated_values():
 
 @needs_converter_class
 def test_converter_is_not_tried_without_its_instance():
-    """When a converter takes the instance, it should run once per instance and never with a single argument."""
+    """When a field has an `attrs.Converter` with `takes_self=True`, the converter should always be called with both the
+    value and the instance, never with the value alone.
+    """
     calls = []
     model = converted(int, attrs.Converter(lambda *arguments: calls.append(len(arguments)), takes_self=True))
     read(model, {"it": 1})
@@ -378,8 +404,8 @@ def test_converter_is_not_tried_without_its_instance():
 
 
 def test_bytes_converter_gets_the_string_if_it_accepts_one():
-    """When the attrs converter of a bytes attribute accepts `str | bytes`, it should receive the base64 string. Other
-    converters should receive the type that their parameter declares.
+    """When the attrs converter of a bytes field accepts `str | bytes`, it should receive the base64 string from the
+    JSON. A converter that accepts only `bytes` should receive the decoded bytes.
     """
 
     def decode(data: str | bytes) -> bytes:
@@ -405,7 +431,9 @@ def test_attrs_type_argument_replaces_an_annotation():
 
 
 def test_only_dataclass_fields_without_a_default_are_required():
-    """When a dataclass has computed, factory and pydantic fields, it should require only those without a default."""
+    """When a pydantic dataclass is decoded, a field declared as `pydantic.Field(ge=0)` should be required. Fields with
+    a default, a `default_factory` or `init=False` should not.
+    """
     pydantic = pytest.importorskip("pydantic")
 
     @pydantic.dataclasses.dataclass(kw_only=True)
@@ -519,7 +547,7 @@ def test_new_type_is_read_as_its_base_type():
 
 
 def test_self_in_a_generic_class_keeps_its_type_arguments():
-    """When a generic class contains `Self`, the nested instance should have the same type arguments."""
+    """When the model is a generic `Link[int]` that has `next: Self`, `next` should be validated as a `Link[int]` too."""
 
     @attrs.frozen
     class Link(Generic[T]):
@@ -541,8 +569,8 @@ class Twig:
 
 
 def test_recursive_union_is_selected_by_its_tag():
-    """When a class contains a union that includes the class itself, the Literal field `type` should still decide
-    between the union's classes, so that an unknown value is reported with the valid ones.
+    """When a class's children are a union that includes the class itself, `type` should still work as the discriminator
+    field. An unknown `type: cow` should be reported with the valid values, "one of branch, twig".
     """
     (problem,) = problems(Branch, {"type": "branch", "children": [{"type": "cow"}]})
     assert problem.expected == "one of branch, twig"
@@ -557,6 +585,8 @@ def test_missing_field_with_a_converter_is_reported():
 
 
 def test_unhashable_annotation_is_supported():
-    """When the items of a list are annotated with a dict, which makes the hint unhashable, they should be read."""
+    """When a type hint is unhashable, such as `list[Annotated[int, {"unit": "GiB"}]]`, the field should still be
+    decoded.
+    """
     model = make("attrs", sizes=(list[Annotated[int, {"unit": "GiB"}]], REQUIRED))
     assert read(model, {"sizes": [1]}).sizes == [1]

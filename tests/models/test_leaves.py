@@ -126,7 +126,9 @@ async def test_leaf_type_is_written_at_every_position(server, library, cls, text
 
 
 async def test_string_keys_are_not_normalized(server):
-    """When a map has plain string keys, two strings that denote the same duration should remain two keys."""
+    """When the key "10m0s" is added to a `dict[str, int]` that has "10m", both keys should be written, although they
+    would be equal as durations.
+    """
     spec = make("attrs", keys=(dict[str, int], REQUIRED))
     stored = await written_back(server, spec, {"keys": {"10m": 1}}, lambda spec: spec.keys.update({"10m0s": 2}))
     assert stored == {"keys": {"10m": 1, "10m0s": 2}}
@@ -172,7 +174,9 @@ def test_leaf_type_in_a_named_tuple_is_parsed():
 
 
 def test_timedelta_keys_keep_their_format(caplog):
-    """When a map key is a plain timedelta, it should be read as ISO 8601, with the warning that names Duration."""
+    """When a field is a `dict[timedelta, int]`, its keys should be parsed as ISO 8601 ("PT60S"), and a warning should
+    recommend `informer.Duration`.
+    """
     assert read(make("attrs", keys=(dict[timedelta, int], REQUIRED)), {"keys": {"PT60S": 1}}).keys == {
         timedelta(minutes=1): 1
     }
@@ -181,8 +185,8 @@ def test_timedelta_keys_keep_their_format(caplog):
 
 @pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
 def test_pydantic_dataclass_stays_with_pydantic(hint, value):
-    """When a pydantic dataclass has a Duration in a tuple or as a map key, it should be read by pydantic's rules (ISO
-    8601 for a timedelta), and the same type should still work in the enclosing attrs class.
+    """When a pydantic dataclass has a field such as `tuple[Duration, int]`, pydantic itself should decode the class, so
+    that a timedelta field accepts "PT60S". The same tuple type should also work in an enclosing attrs class.
     """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))
@@ -193,7 +197,9 @@ def test_pydantic_dataclass_stays_with_pydantic(hint, value):
 
 @pytest.mark.parametrize("leaf", [Duration, Quantity])
 async def test_none_removes_a_pydantic_leaf_that_is_not_optional(server, leaf):
-    """When None is assigned to a leaf that a pydantic model does not declare optional, it should remove the field."""
+    """When an entry of a pydantic model's `dict[str, Duration]` or `dict[str, Quantity]` is set to None, the patch
+    should remove that entry, although the type does not allow None.
+    """
     spec = pytest.importorskip("pydantic").create_model("Spec", limits=(dict[str, leaf], ...))
     stored = await written_back(server, spec, {"limits": {"a": "1m", "b": "2m"}}, lambda it: it.limits.update(a=None))
     assert stored == {"limits": {"b": "2m"}}

@@ -11,8 +11,8 @@ from tests.models.writing import written_back
 
 
 async def test_item_swapped_with_a_list_keeps_undeclared_fields(server):
-    """When an object in a list swaps places with a nested list and is written back, the object should keep the stored
-    fields that the model does not declare.
+    """When a mixed list such as `[[1], {"size": 1, "note": "kept"}]` is changed, reversed and written back, the object
+    should keep `note`, a field that the model class does not declare.
     """
     item = make("attrs", size=(int, 0), zone=(str, ""))
     spec = make("attrs", items=(list[item | list[int]], REQUIRED))

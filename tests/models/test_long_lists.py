@@ -40,15 +40,16 @@ def grid(**more: object) -> list[dict[str, object]]:
 
 
 def test_items_without_rare_values_are_paired_by_index():
-    """When every item of a long list changes in place, and each field value is shared by too many items to identify
-    one, `pair_items` should match new items to old items by index.
+    """When every item of a long list is edited and no field value is distinctive enough to identify an item,
+    `pair_items` should match each edited item to the old item at the same index.
     """
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
 async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplog):
-    """When a long list is changed and reversed, and no field value identifies an item, the write should warn that
-    fields unknown to the model are lost, and never attach such a field to the wrong item.
+    """When a long list of similar items is edited and reversed, so that the items cannot be matched to the stored ones,
+    the write should warn that it drops `note`, a field that the model class does not declare. No item should get
+    another item's `note`.
     """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 

@@ -33,8 +33,9 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
 async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
-    """When a model sorts list items that differ only in an optional field, writing the list back should keep each
-    item's stored field that the model does not declare.
+    """When a model class sorts a list while decoding, and the list is written back, each item should keep its own
+    `note`, a field that the class does not declare. This should hold even if items differ only in whether `limit` is
+    set.
     """
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
@@ -74,7 +75,9 @@ class Storage:
 
 @pytest.mark.parametrize("call", ["patch", "apply", "patch_status"])
 async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
-    """When a converter makes a dict of a string, an unchanged value should be written back as that string."""
+    """When an attrs converter parses the stored string "mode=ro" into a dict and the caller leaves the dict unchanged,
+    a write should store the original string.
+    """
     a, b = {"name": "a", "options": "mode=ro", "size": 1}, {"name": "b", "options": "uid=1,gid=2", "size": 1}
     stored = {"root": a, "mounts": [a, b]}
     field = "status" if call == "patch_status" else "spec"

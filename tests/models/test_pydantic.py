@@ -73,27 +73,31 @@ def test_null_or_absent_field_gets_its_default(hint, default, value, expected):
 
 
 def test_null_root_model_list_is_empty():
-    """When a required RootModel of a list is null, it should be empty, also inside a class of another library."""
+    """When a required `pydantic.RootModel[list[int]]` field of an attrs class is null, it should be read as an empty
+    list.
+    """
     items = pydantic.RootModel[list[int]]
     assert read(make("attrs", it=(items, REQUIRED)), {"it": None}).it == items([])
 
 
 @pytest.mark.parametrize(("hint", "value"), [(int, None), (Cat, None), (pydantic.Json[int | None], None)])
 def test_null_required_field_is_reported_as_missing(hint, value):
-    """When a required field is null, the problem should say that it is missing."""
+    """When a required field of a pydantic model is null, it should be reported as "required and missing"."""
     (problem,) = problems(model(hint), {"it": value})
     assert (problem.path_text, problem.value, problem.reason) == ("it", "null", "required and missing")
 
 
 def test_null_list_item_is_reported_as_invalid():
-    """When a list item is null, the problem should have pydantic's reason, because the item is not missing."""
+    """When an item of a `list[int]` is null, it should be reported with pydantic's message, "Input should be a valid
+    integer", and not as a missing field.
+    """
     (problem,) = problems(model(list[int]), {"it": [None]})
     assert problem.reason == "Input should be a valid integer"
 
 
 def test_no_null_is_added_for_alias_choices_or_union_branches():
-    """When a nullable pydantic field has `AliasChoices`, or belongs to a class in a union, `Reader` should not insert
-    null for its absent JSON key, because that could change what pydantic reads.
+    """When a nullable field has `AliasChoices("old", "new")` and the JSON has only `new`, `Reader` should not fill in
+    `old: null`, which would hide the value. Nor should it fill in nulls for a class in a union.
     """
     choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
     assert read(model(int | None, choices), {"new": 1}).it == 1
@@ -120,7 +124,7 @@ def test_alias_with_a_quote_is_read():
 
 
 def test_null_is_absent_when_validating_by_name_only():
-    """When a class validates by name only, null under the attribute's name should count as absent."""
+    """When a pydantic model ignores its aliases (`validate_by_alias=False`), a null field should still get its default."""
     by_name = model(int, pydantic.Field(4, alias="other"), validate_by_alias=False, validate_by_name=True)
     assert read(by_name, {"it": None}).it == 4
 
@@ -150,12 +154,16 @@ def test_unknown_field_is_dropped_only_where_forbidden():
     ],
 )
 def test_values_are_not_coerced_by_default(hint, value):
-    """When pydantic would coerce a value although the class does not ask for it, the field should be invalid."""
+    """When a value has the wrong JSON type, such as "1" for an int, `Reader` should reject it, although pydantic would
+    normally convert it.
+    """
     assert {problem.path[0] for problem in problems(model(hint), {"it": value})} == {"it"}
 
 
 def test_value_replaced_by_a_validator_is_coerced():
-    """When a model validator replaces a value, it should let pydantic coerce the replacement."""
+    """When a pydantic "before" validator turns "5x" into "5" for an int field, that string should be converted to 5,
+    although `Reader` normally rejects strings for ints.
+    """
 
     class Spec(pydantic.BaseModel):
         size: int
@@ -227,7 +235,9 @@ def test_model_validate_json_override_is_used():
 
 
 def test_timedelta_warns_unless_a_validator_parses_it(caplog):
-    """When pydantic parses a timedelta, also in a list, there should be a warning, unless a validator converts it."""
+    """When a pydantic model has a timedelta field, `Reader` should warn, because pydantic does not parse Go durations.
+    It should not warn if the field has a BeforeValidator that parses the value.
+    """
     Reader(model(Annotated[timedelta, pydantic.BeforeValidator(Duration.parse)]), THINGS)
     assert caplog.text == ""
     Reader(model(list[timedelta]), THINGS)
@@ -273,8 +283,8 @@ class Plain:
     ],
 )
 def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
-    """When a pydantic dataclass needs pydantic to read it, for example because of an alias, JSON field names should
-    have to match exactly. Otherwise `NAME` should also match the attribute `name`.
+    """When a pydantic dataclass uses a pydantic feature such as an alias, JSON field names should be case-sensitive.
+    Without such features, `NAME` should also match the attribute `name`.
     """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
@@ -296,7 +306,7 @@ def test_before_validator_of_a_dataclass_gets_the_json():
 
 
 def test_generic_dataclass_enforces_its_type_arguments():
-    """When pydantic reads a generic dataclass, its type arguments should apply."""
+    """When a field is the generic pydantic dataclass `Box[int]`, a string in the box should be reported as invalid."""
     item = TypeVar("item")
 
     @pydantic.dataclasses.dataclass
@@ -320,14 +330,14 @@ def test_absent_nullable_field_is_none():
 
 
 def test_non_strict_alias_path_field_is_coerced():
-    """When a pydantic field with an `AliasPath` asks for coercion, a number in a string should be accepted."""
+    """When a pydantic int field has an `AliasPath` and `strict=False`, the string "5" should be read as 5."""
     size = pydantic.Field(validation_alias=pydantic.AliasPath("disk", "size"), strict=False)
     assert read(pydantic.create_model("Spec", size=(int, size)), {"disk": {"size": "5"}}).size == 5
 
 
 def test_aliased_snake_case_dataclass_is_read_by_pydantic():
-    """When a nested pydantic dataclass has a snake_case attribute with an explicit alias, pydantic should still read
-    the outer dataclass, so that options such as `strict=False` apply.
+    """When a pydantic dataclass contains another one whose `node_name` has the alias `host`, pydantic's options should
+    apply in both: the alias in the inner class and `strict=False` in the outer class.
     """
 
     @pydantic.dataclasses.dataclass
@@ -348,7 +358,9 @@ Loop = typing_extensions.TypeAliasType("Loop", "int | Loop")
 
 
 def test_single_choice_union_reports_the_full_path():
-    """When a custom schema is a union with one choice, a problem inside it should have its whole path."""
+    """When a custom pydantic schema wraps the field `part` in a union with a single member, an invalid field inside
+    should be reported with its full path, `part.size`.
+    """
     union = pydantic.GetPydanticSchema(lambda source, handler: core_schema.union_schema([handler(source)]))
     model = make("pydantic", part=(Annotated[make("pydantic", size=(int, 0)), union], REQUIRED))
     assert named(model, {"part": {"size": "many"}}) == [("part.size", '"many"')]
@@ -386,7 +398,9 @@ def test_optional_typed_dict_keys_stay_absent():
 
 
 def test_class_validated_by_a_function_has_no_fields():
-    """When a model's core schema is a plain validator function, `pydantic_schemas.fields` should yield no fields."""
+    """When a pydantic class is validated by a single custom function instead of field by field,
+    `pydantic_schemas.fields`, which lists the fields of a class, should yield nothing.
+    """
     schema = core_schema.model_schema(make("pydantic"), core_schema.no_info_plain_validator_function(dict))
     assert [*pydantic_schemas.fields(schema, {})] == []
 

@@ -18,8 +18,8 @@ pydantic = pytest.importorskip("pydantic")
 
 
 async def test_equal_dict_in_place_of_an_instance_keeps_the_value(server):
-    """When a nested pydantic instance is replaced by an equal dict, it should keep that value and write the other
-    changes.
+    """When the caller replaces the pydantic instance in `spec.disk` with an equal dict and changes `spec.replicas`, the
+    patch should change only `replicas`.
     """
     disk = make("pydantic", size=(int, 0))
     spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
@@ -49,7 +49,9 @@ async def test_new_nested_instance_omits_unset_none(server):
 
 
 async def test_secrets_masked_by_a_serializer_are_rejected(server):
-    """When a serializer joins a map of secrets into one masked string, the write should be rejected."""
+    """When a custom pydantic serializer joins `SecretStr` values into a string of asterisks, the write should raise
+    TypeError instead of storing the asterisks.
+    """
     joined = pydantic.PlainSerializer(lambda secrets: ",".join(map(str, secrets.values())), when_used="json")
     spec = make("pydantic", keys=(Annotated[dict[str, pydantic.SecretStr], joined], REQUIRED))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
@@ -59,7 +61,9 @@ async def test_secrets_masked_by_a_serializer_are_rejected(server):
 
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
-    """When a model reads `SecretBytes`, a write should store the secrets' real values, changed or not."""
+    """When an informer's model class has `SecretBytes` fields, writing an instance back should store their real values
+    instead of pydantic's asterisks.
+    """
     spec = make("pydantic", key=(pydantic.SecretBytes, REQUIRED), old=(list[pydantic.SecretBytes], REQUIRED))
 
     def rotate(spec):
@@ -113,7 +117,9 @@ async def test_naive_timestamp_is_written_with_a_warning(server, caplog, zone):
 
 
 async def test_bytes_are_base64_encoded_exactly_once(server):
-    """When a class has `Base64Bytes` and bytes that are not UTF-8, each should be encoded exactly once."""
+    """When a patch has a pydantic `Base64Bytes` field and a `bytes` field with binary data, each should be
+    base64-encoded exactly once.
+    """
     spec = make("pydantic", text=(pydantic.Base64Bytes, REQUIRED), binary=(bytes, REQUIRED))
     assert await patched(server, spec(text=b"YWJj", binary=b"\xff")) == {"text": "YWJj", "binary": "/w=="}
 
@@ -155,7 +161,9 @@ async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
 
 @pytest.mark.parametrize("key", [1, Enum("Tier", {"FIRST": "1"}).FIRST, Quantity(1)], ids=repr)
 async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
-    """When a map's keys are not strings, it should still patch only the attributes that are set in its values."""
+    """When a patch puts `Disk(size=2)` into a map with non-string keys, such as `dict[int, Disk]`, it should change
+    only `size`. The defaults of Disk's other fields should not overwrite stored values.
+    """
     disk = make("pydantic", size=(int, 0), zone=(str, ""))
     spec = make("pydantic", disks=(dict[type(key), disk], REQUIRED))
     stored = {"disks": {"1": {"size": 1, "zone": "a"}}}
@@ -164,7 +172,9 @@ async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
 
 
 async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
-    """When a class has `defer_build=True`, it should neither drop undeclared fields nor write unset defaults."""
+    """When a pydantic model with `defer_build=True` is changed and sent as a patch, stored fields that the model does
+    not declare should be kept. Defaults that the caller never set should not be written.
+    """
 
     class Disk(pydantic.BaseModel, defer_build=True):
         size: int
@@ -186,7 +196,9 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("is_assigned", [True, False])
 async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
-    """When an attribute inside a default instance is assigned its own default, it should be written, and only then."""
+    """When the caller sets `spec.ingress.tls.enabled = False` on a pydantic `Spec()` that has only defaults, the patch
+    should write False, although that is the default. Without the assignment, the stored True should stay.
+    """
     tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
     ingress = make("pydantic", "Ingress", tls=(tls, tls()))
     spec_class = make("pydantic", "Spec", ingress=(ingress, ingress()))
@@ -200,7 +212,9 @@ async def test_assignment_inside_a_default_instance_is_written(server, is_assign
 
 @pytest.mark.parametrize("in_config", [True, False])
 async def test_unset_default_that_validation_converts_keeps_the_stored_value(server, in_config):
-    """When `validate_default=True` converts a default, it should be written only if the caller has modified it."""
+    """When pydantic's `validate_default=True` converts a default, such as "10m" to a Duration, a patch should not
+    overwrite the stored value with that default. A default that the caller has modified should be written.
+    """
     disk = make("pydantic", "Disk", size=(int, 0))
     options = {} if in_config else {"validate_default": True}
 
@@ -217,7 +231,9 @@ async def test_unset_default_that_validation_converts_keeps_the_stored_value(ser
 
 
 async def test_default_that_a_validator_fills_in_is_written(server):
-    """When a validator function fills in an unset attribute, it should write the result."""
+    """When a pydantic validator replaces a field's empty default with "v2", a patch should write "v2", although the
+    caller never set the field.
+    """
     version = Annotated[str, pydantic.AfterValidator(lambda value: value or "v2")]
     spec = make("pydantic", version=(version, pydantic.Field("", validate_default=True)))
     site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"version": "v1"}, written_spec(spec()))

@@ -70,7 +70,9 @@ def test_typo_in_an_optional_attribute_warns_once(library, caplog):
     ],
 )
 def test_common_typos_are_detected(library, attribute, key, caplog):
-    """When letters are swapped, missing, doubled or replaced in one word, the warning should name the object's key."""
+    """When a model's attribute has a typo, such as `nmae` or `max_replcas`, a warning should name the JSON field that
+    was probably meant (`name`, `maxReplicas`).
+    """
     read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
     (text,) = warnings(caplog)
     assert f"has {key!r} instead" in text
@@ -114,8 +116,8 @@ def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
 def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
-    """When the generated decoder (the fast path) has read an object with the declared field `header`, a later object
-    with `leader` should cause no typo warning.
+    """When the model declares `header` and one object had that field, a later object with `leader` should cause no typo
+    warning. This should also hold if the first object was read by the optimized decoder.
     """
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
@@ -123,8 +125,8 @@ def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
 
 @pytest.mark.parametrize("mode", ["before", "wrap"])
 def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
-    """When a pydantic model has a "before" or "wrap" validator, which may rename fields, `Reader` should warn of a
-    possible typo only if a field name differs in letter case alone.
+    """When a pydantic model has a validator that could rename fields, `Reader` should not warn that the attribute
+    `referrer` resembles the JSON field `referer`. It should still warn about `Referrer`, which differs only in case.
     """
     pydantic = pytest.importorskip("pydantic")
 
@@ -149,7 +151,9 @@ def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
 
 @each_kind
 async def test_typo_in_a_required_attribute_offers_no_fix_command(server, library, caplog):
-    """When the model requires `domian`, the log should say that objects have `domain`, and offer no patch."""
+    """When the model requires the misspelled field `domian` and objects have `domain`, the log should point out the
+    likely typo instead of suggesting a kubectl patch for the objects.
+    """
     for name in "ab":
         server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"domain": "a.test"}})
     model = make("attrs", spec=(spec_class(library, domian=(str, REQUIRED)), REQUIRED))
@@ -183,7 +187,9 @@ def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
 
 @each_kind
 def test_similar_key_is_not_suggested_if_declared_or_for_null(library):
-    """When a similar key is declared too, or the required field is null, it should not suggest a typo."""
+    """When the required field `port` is missing and the object has `ports`, the report should not suggest a typo if the
+    model declares `ports` too. Nor should it if the object has `port: null`.
+    """
     both = spec_class(library, port=(int, REQUIRED), ports=(int, 0))
     assert [problem.reason for problem in problems(both, {"ports": 1})] == ["required and missing"]
     (null,) = problems(spec_class(library, port=(int, REQUIRED)), {"port": None, "ports": 1})
@@ -242,7 +248,9 @@ async def test_key_without_hyphens_takes_precedence(server, library, key):
 @derived_keys
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_hyphens_are_written_back(server, library, call):
-    """When a value was read from a key with hyphens, a change should be written there, also inside a list."""
+    """When the attribute `monitor_delay` was read from the JSON field `monitor-delay`, a new value should be written to
+    `monitor-delay`, also in list items.
+    """
     probe = make(library, monitor_delay=(int, 0))
     model = make(library, monitor_delay=(int, 0), probes=(list[probe], REQUIRED))
 
@@ -256,8 +264,8 @@ async def test_hyphens_are_written_back(server, library, call):
 
 @derived_keys
 async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
-    """When a class was read from `log-level` in the reconciled object and is then applied in a new ConfigMap, it should
-    be written as `logLevel`, with a warning.
+    """When the reconciled object stores the attribute `log_level` as `log-level`, and a new instance of the same class
+    is applied as a ConfigMap's data, the ConfigMap should get `logLevel`. A warning should mention `log-level`.
     """
     settings = make(library, "Settings", log_level=(str, "info"))
     child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
@@ -338,8 +346,8 @@ def test_typo_in_a_later_pydantic_attribute_warns(caplog):
 
 
 def test_fast_path_records_the_spelling_for_writes():
-    """When the optional field `maxReplicas` first appears in the third object, `Reader` should still record that JSON
-    name for later writes.
+    """When the first two objects lack `maxReplicas` and the third has it, `Reader` should remember that JSON name for
+    the attribute `max_replicas`, so that later writes can use it.
     """
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)
@@ -365,8 +373,8 @@ async def test_each_item_keeps_its_own_key_spelling(server):
 
 @pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
 async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, default):
-    """When data that the reconciled object stores as `MaxReplicas` is applied to a ConfigMap, it should keep that name,
-    even if a neighbouring list or map field with a default is null.
+    """When a reconcile copies its object's `spec.data` into a ConfigMap, a field stored as `MaxReplicas` should keep
+    that capitalization. A null list or map elsewhere in the spec should make no difference.
     """
     data = make("attrs", max_replicas=(str, ""))
     spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))

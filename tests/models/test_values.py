@@ -83,7 +83,7 @@ def test_quantity_is_parsed_exactly_and_formatted_canonically(text: str, value: 
 
 
 def test_quantity_arithmetic_keeps_type_and_notation() -> None:
-    """When a Quantity is used in arithmetic, it should return a Quantity in the same notation."""
+    """When a Quantity is used in arithmetic, the result should be a Quantity in the same notation: 1Gi * 0.5 is 512Mi."""
     memory, cpu = Quantity("1Gi"), Quantity("100m")
     results = [memory + Quantity("512Mi"), memory - 1024, memory * 0.5, 3 * cpu, cpu / 3, -cpu, abs(-memory), 1 - cpu]
     results += [
@@ -119,7 +119,9 @@ def test_wrong_argument_type_raises_type_error() -> None:
 
 
 def test_huge_quantity_is_never_expanded() -> None:
-    """When a quantity has two billion digits, it should compare, add and print at once."""
+    """When a Quantity is 1e2000000001, comparing, adding and printing should work without computing its two billion
+    digits. Converting it to int should raise OverflowError.
+    """
     huge = Quantity("1e2000000001")
     assert huge + 1 > huge > Quantity("1Ei") > Quantity("1e-2000000000") == Quantity("1n")
     assert str(huge) == "1e2000000001"
@@ -132,7 +134,9 @@ def test_huge_quantity_is_never_expanded() -> None:
 
 @each_library
 def test_models_accept_the_same_values_as_checks(library: str) -> None:
-    """When a model reads a duration or a quantity, it should accept exactly the values that `checks` accepts."""
+    """When a model has a Duration or Quantity field, the field should accept exactly the same values as the validator
+    `checks.duration` or `checks.quantity`.
+    """
     texts = [row["input"] for row in DURATIONS] + QUANTITIES["accepted"][::3] + QUANTITIES["refused"][::3]
     for hint, check in ((Duration, checks.duration("it")), (Quantity, checks.quantity("it"))):
         reader = Reader(make(library, it=(hint, REQUIRED)), THINGS)
@@ -157,7 +161,9 @@ def test_value_types_work_in_pydantic_without_an_informer() -> None:
 
 
 def test_metadata_repr_hides_annotation_values() -> None:
-    """When metadata is shown, it should leave out the values of annotations, where kubectl keeps a whole Secret."""
+    """When `Metadata` is printed, it should hide annotation values, because kubectl's last-applied-configuration
+    annotation can contain a whole Secret.
+    """
     metadata = Metadata(name="a", annotations={"applied": "secret"})
     assert repr(metadata).startswith("Metadata(")
     assert "secret" not in repr(metadata)
@@ -166,7 +172,9 @@ def test_metadata_repr_hides_annotation_values() -> None:
 
 @pytest.mark.parametrize("millis", [100, 300, 700])
 def test_quantity_is_ordered_against_a_float_as_printed(millis: int) -> None:
-    """When a Quantity is compared with a float, it should use the float's decimal representation."""
+    """When `Quantity("100m")` is compared with the float 0.1, it should be neither less nor greater, although the float
+    is not exactly one tenth.
+    """
     quantity, number = Quantity(f"{millis}m"), millis / 1000
     assert number <= quantity <= number
     assert [quantity < number, quantity > number] == [False, False]

@@ -38,7 +38,9 @@ async def patched_without_a_model(server, spec: Any, stored: Any = None) -> Any:
 @each_library
 @each_call
 async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, call):
-    """When one field of an item changes, its explicit null should stay, and no default or None should be added."""
+    """When one field of a list item is changed and written back, the item's stored nulls should stay. Fields that the
+    stored item lacks should not be filled in with the model's defaults.
+    """
     item = make(library, a=(int | None, None), b=(int | None, None), c=(int, 3), d=(int | None, 4), size=(int, 0))
     spec = make(library, paused=(bool, False), items=(list[item], REQUIRED))
     stored = {"items": [{"a": None, "d": None, "size": 1}]}
@@ -58,8 +60,8 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
 async def test_write_only_item_sends_none_unless_it_is_unset(server, library, stored):
-    """When a patch has a list item of a class that no informer reads, a field that defaults to None should be sent as
-    null for an attrs class, but omitted for a pydantic class.
+    """When a patch has the list item `Item()`, whose `size` defaults to None, and no informer decodes into Item, an
+    attrs class should send `size: null`. A pydantic class should omit the field.
     """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
@@ -67,7 +69,9 @@ async def test_write_only_item_sends_none_unless_it_is_unset(server, library, st
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When the object lacks a defaulted field, a patch should add it to the status, but not to the spec."""
+    """When a model class has the default `ready=False` and the stored object lacks `ready`, `patch_status` should write
+    that default, but a patch of the spec should not.
+    """
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))
 
@@ -110,8 +114,8 @@ async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 async def test_none_beside_nested_metadata_removes_the_field(server, library):
-    """When the spec's class has its own `metadata` attribute, as a whole object does, None in another attribute should
-    still remove that field in a patch.
+    """When a spec with `size=None` is sent as a patch, the stored `size` should be removed, even if the spec's class
+    has a `metadata` attribute and so resembles a top-level object.
     """
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
     found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
@@ -154,8 +158,8 @@ class AliasMeta:
 
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
-    """When a patch has a newly built metadata instance, its empty default for `finalizers` should leave the stored
-    finalizers alone, while an explicit `labels=None` should remove the labels.
+    """When a patch has a user's metadata class whose `finalizers` is left at its empty default, the stored finalizers
+    should stay. An explicit `labels=None` should remove the labels.
     """
 
     async def act(_, context):
@@ -167,8 +171,8 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
 
 
 async def test_switching_union_class_writes_its_defaults(server):
-    """When a union field is changed to an instance of another class, the patch should include the new class's default
-    `depth: 1`, although the old class had the same default.
+    """When a `Git | Bucket` field is changed from a Git to a Bucket, the patch should write Bucket's default `depth:
+    1`, although Git has the same default.
     """
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
@@ -178,7 +182,9 @@ async def test_switching_union_class_writes_its_defaults(server):
 
 @each_library
 async def test_new_value_for_an_absent_field_is_written(server, library):
-    """When the object lacks a list or an object that the model defaults, a new value should simply be written."""
+    """When the caller assigns a list or a nested object to a field that the stored object lacks, the patch should write
+    that value.
+    """
     inner = make(library, size=(int, 1))
     spec = make(library, sizes=(tuple[int, ...], (1,)), inner=(inner | None, None))
     found = await written_back(server, spec, {}, setting(sizes=(1, 2), inner=inner(size=2)))
@@ -240,8 +246,9 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
     ],
 )
 async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
-    """When changed list items have no identifying field such as `name`, each should inherit the fields unknown to the
-    model from the stored item that it most resembles, or none if that is ambiguous.
+    """When list items without a `name` are edited and written back, each should be matched to the most similar stored
+    item, and keep that item's fields that the model does not declare. An item without a clear match should get no such
+    fields.
     """
     stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
     items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
@@ -252,8 +259,8 @@ async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
 
 
 async def test_nested_list_is_paired_by_index(server):
-    """When a list of objects, lists and scalars is written back, a nested list should inherit fields unknown to the
-    model only from a stored list at the same index.
+    """When a list that contains other lists is written back, each inner list should be matched only to a stored list at
+    the same index. Only matched items should keep the stored fields that the model does not declare.
     """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
@@ -279,8 +286,8 @@ async def test_filtered_list_keeps_undeclared_fields(server):
 
 
 async def test_fully_reformatted_items_are_paired_by_order(server):
-    """When the model reformats every value of the list items ("60s" becomes "1m0s"), a write should match them to the
-    stored items by order, and keep their stored format and unknown fields.
+    """When decoding normalizes every value in a list's items ("60s" becomes "1m0s"), a write should match them to the
+    stored items by position. Each item should keep its original string and the fields that the model does not declare.
     """
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
     stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
@@ -344,7 +351,9 @@ async def test_pydantic_writes_to_the_alias_that_was_read(server, call):
 
 
 async def test_serialization_alias_and_alias_path_set_the_written_key(server):
-    """When a field has a serialization alias or an AliasPath without a list index, it should be written there."""
+    """When a pydantic field has `serialization_alias="other"` or `AliasPath("x", "y")`, a patch should write it to
+    `other` or `x.y`. If the AliasPath has a list index, the patch should use the attribute's name.
+    """
 
     class Spec(pydantic.BaseModel):
         renamed: int = pydantic.Field(1, serialization_alias="other")
@@ -409,7 +418,9 @@ async def test_pydantic_format_is_kept_and_warns_if_go_cannot_parse_it(server, c
 
 
 async def test_bytes_of_a_pydantic_model_are_not_encoded_again(server):
-    """When a model reads `bytes` as the stored string, a changed value should be written as that string."""
+    """When a pydantic model's `bytes` field holds the stored base64 text and is set to `b"Yg=="`, the patch should
+    write "Yg==" without encoding it again.
+    """
     spec = make("pydantic", data=(bytes, REQUIRED))
     assert await written_back(server, spec, {"data": "YQ=="}, setting(data=b"Yg==")) == {"data": "Yg=="}
 
@@ -434,7 +445,9 @@ async def test_model_dump_override_is_used(server):
 
 
 async def test_apply_keeps_the_format_of_unchanged_values(server):
-    """When an applied instance has unchanged scalars and lists, they should keep the format that the server has."""
+    """When a decoded spec is written back with server-side apply, unchanged values should keep their stored format:
+    "60s" should not become "1m0s".
+    """
     spec = make("attrs", wait=(Duration, REQUIRED), waits=(list[Duration], REQUIRED), size=(int, 0))
     stored = {"wait": "60s", "waits": ["60s"], "size": 1}
     assert await written_back(server, spec, stored, setting(size=2), "apply") == stored | {"size": 2}
@@ -461,8 +474,8 @@ async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a list has an item whose `name` is empty or a number, a write should match items to the stored ones by their
-    other fields, so that a renamed item keeps fields unknown to the model.
+    """When a list has an item whose `name` is empty or a number, a write should not use `name` as the merge key. A
+    renamed item should therefore keep its stored fields that the model does not declare.
     """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
@@ -472,13 +485,17 @@ async def test_empty_or_numeric_names_do_not_identify_items(server, names):
 
 
 async def test_changed_default_map_is_written_in_full(server):
-    """When a default map is changed and the object has no such map, all its entries should be written."""
+    """When the stored object lacks `limits` and the caller adds `b` to the model's default `{"a": 1}`, the patch should
+    write both `a` and `b`.
+    """
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
 
 
 async def test_none_in_place_of_a_default_factory_removes_the_field(server):
-    """When the caller passes None for an attribute whose default is a factory, the stored value should be removed."""
+    """When a patch is a dataclass with `spec=None`, and `spec` has a `default_factory`, the stored spec should be
+    removed.
+    """
 
     @dataclasses.dataclass
     class Site:
@@ -491,7 +508,9 @@ async def test_none_in_place_of_a_default_factory_removes_the_field(server):
 
 
 async def test_none_in_place_of_another_default_removes_the_field(server):
-    """When the caller passes None for an attribute with another default, the stored value should be removed."""
+    """When a patch is an attrs instance with `spec=None`, and the default of `spec` is not None, the stored spec should
+    be removed.
+    """
     site = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(Any, "unset"))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
     await once(server, lambda _, context: context.patch(site(metadata={"name": "a"}, spec=None)))
@@ -515,7 +534,9 @@ async def test_default_none_entry_in_a_map_is_not_written(server):
 
 
 async def test_template_field_reset_to_its_default_is_written(server):
-    """When a nested class has metadata, as a pod template does, a field that is set back to 0 should be written."""
+    """When `spec.template.size` is changed from 3 to its default 0, the patch should write 0, even though the template
+    has `metadata` and so resembles a top-level object.
+    """
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
     stored = {"template": {"metadata": {"name": "t"}, "size": 3}}
     spec = make("attrs", template=(template, REQUIRED))

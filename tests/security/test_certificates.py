@@ -280,7 +280,9 @@ async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, c
 
 
 async def test_client_bug_is_not_mistaken_for_a_renewal(world: World, client: str):
-    """When a client raises AssertionError although its session was not replaced, it should propagate that error."""
+    """When a user's aiohttp trace hook raises AssertionError during a request, the caller should get that error. It
+    should not be mistaken for the AssertionError that reloading the client certificate can cause.
+    """
     world.install(world.old.issue("first"))
 
     async def raises(*_: Any) -> None:
@@ -299,7 +301,9 @@ async def test_client_bug_is_not_mistaken_for_a_renewal(world: World, client: st
 
 
 async def test_mismatched_key_fails_the_renewal_and_keeps_the_client(world: World, client: str):
-    """When the new certificate does not match the key, it should fail the renewal and keep the old certificate."""
+    """When a renewed client certificate does not match its private key, reloading should raise SSLError, and the client
+    should keep working with the old certificate.
+    """
     first, second = world.old.issue("first"), world.old.issue("second")
     world.install(first)
     async with await open_configured(client, str(world.kubeconfig)) as api:

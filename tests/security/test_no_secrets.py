@@ -278,7 +278,7 @@ def test_reprs_and_errors_omit_the_content():
 )
 @pytest.mark.parametrize("code", [401, 403, 407, 500, 503])
 async def test_echoed_credentials_are_redacted(said: str, code: int):
-    """When a proxy echoes the client's credentials in its response, it should redact them in the error."""
+    """When a proxy's error response echoes the client's token or password, the ApiError should show `***` instead."""
     outlet = Outlet()
     resource = Resource("", "v1", "pods", kind="Pod")
     async with FakeApiServer([resource]) as server, server.api_client(token=TOKEN) as client:
@@ -292,6 +292,8 @@ async def test_echoed_credentials_are_redacted(said: str, code: int):
 
 
 def test_sample_secret_contains_every_planted_value():
-    """When the sample Secret is serialized, it should contain every value that the tests search for, except the token."""
+    """When this file's sample Secret is serialized, it should contain every string that the leak tests search for,
+    apart from the client's token. Otherwise those tests would prove nothing.
+    """
     texts = to_bytes(secret("a")).decode()
     assert all(planted in texts for planted in PLANTED if planted != TOKEN)

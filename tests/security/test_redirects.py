@@ -167,7 +167,7 @@ async def test_redirected_eviction_fails(client: str, code: int, ours: FakeApiSe
 
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 async def test_redirected_eviction_discovery_is_not_followed(client: str, ours: FakeApiServer, theirs: Stranger):
-    """When the discovery of the Eviction API's version is redirected, it should send nothing to the target."""
+    """When the API discovery request that `evict` sends is redirected to another host, that host should get no request."""
     ours.faults.add(match(), redirect(302, theirs.url))
     ours.faults.add(match("create"), faults.status_answer(429, "TooManyRequests", "later"))
     async with loaded(client, ours.url) as api:
@@ -216,7 +216,7 @@ async def certified(client: str, ours: FakeApiServer, authority: Authority) -> A
 async def test_client_certificate_is_not_presented_to_the_target(
     client: str, verb: str, ours: FakeApiServer, authority: Authority
 ):
-    """When a client has a certificate, it should be presented to its server, and to no other."""
+    """When a request is redirected to another host, the TLS client certificate should not be presented to that host."""
     async with certified(client, ours, authority) as (theirs, front, api):
         ours.faults.add(match("create" if verb == "evict" else verb), redirect(307, theirs.url))
         if verb == "evict":
@@ -231,7 +231,9 @@ async def test_client_certificate_is_not_presented_to_the_target(
 
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_target_records_a_followed_redirect(client: str, ours: FakeApiServer, authority: Authority):
-    """When the caller's own request follows a redirect, it should be recorded, which proves that these tests can fail."""
+    """When a request bypasses the library and follows a redirect, the test server that it reaches should record the
+    credentials. This proves that the other tests in this file can detect a leak.
+    """
     async with certified(client, ours, authority) as (theirs, _, api):
         await ask_list(api)  # from here on the session asks before it follows
         ours.faults.add(match("list"), redirect(307, theirs.url))
@@ -254,7 +256,9 @@ async def test_target_records_a_followed_redirect(client: str, ours: FakeApiServ
 async def test_client_retries_and_traces_do_not_enable_redirects(
     client: str, settings: Any, ours: FakeApiServer, theirs: Stranger
 ):
-    """When the client has its own retries or trace configs, it should still send nothing to the redirect's target."""
+    """When the user's API client is configured with retries or aiohttp `trace_configs`, a redirected LIST should still
+    fail without following the redirect.
+    """
     ours.faults.add(match("list"), redirect(302, theirs.url), times=None)
     async with loaded(client, ours.url, **settings) as api:
         with pytest.raises(ApiError, match="302 Redirected"):
@@ -264,7 +268,9 @@ async def test_client_retries_and_traces_do_not_enable_redirects(
 
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_new_session_also_rejects_redirects(client: str, ours: FakeApiServer, theirs: Stranger):
-    """When the client's session is replaced, it should still reject redirects, with one trace config per session."""
+    """When the API client gets a new aiohttp session, redirects should still be rejected. The hook that rejects them
+    should be installed only once per session.
+    """
     async with loaded(client, ours.url) as api:
         for _ in range(3):
             await ask_list(api)

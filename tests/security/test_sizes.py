@@ -122,8 +122,8 @@ async def test_endless_watch_line_is_cut_off(begin: bytes, again: bytes):
 
 
 async def test_errors_do_not_retain_response_bodies():
-    """When responses are repeatedly abandoned or rejected, it should not keep their bodies in memory through the
-    errors.
+    """When LIST requests fail on oversized, truncated or malformed responses, the resulting ApiErrors should not keep
+    the response bodies in memory.
     """
     body = page(*({"metadata": {"name": "p", "namespace": "b"}, "spec": {"x": "y" * 10_000}} for _ in range(300)))
     answers = {
@@ -177,7 +177,9 @@ async def test_list_at_the_size_limit_is_accepted():
 
 
 async def test_the_quarantine_is_bounded():
-    """When many large objects are repeatedly quarantined, it should keep at most `max_bytes` of their content."""
+    """When many large objects fail validation, the `Quarantine` that records them should keep at most `max_bytes` of
+    their JSON.
+    """
     numbers: Iterator[int] = count()
 
     def large(version: str) -> bytes:

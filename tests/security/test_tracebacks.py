@@ -81,8 +81,8 @@ async def url(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
 
 @pytest.mark.parametrize("package", ["connect", *CLIENTS, *SENDERS])
 async def test_failed_request_leaves_no_token_in_the_traceback(url: str, package: str, tmp_path: Path) -> None:
-    """When a request fails, including the caller's own through `connect`, it should leave the token in no frame or
-    exception.
+    """When an API request fails, the bearer token should appear in no exception or traceback frame. The same should
+    hold for a user's own request on a client from `connect()`.
     """
     requests = dict(REQUESTS)
     async with AsyncExitStack() as stack:
@@ -128,7 +128,7 @@ async def test_proxy_password_of_a_blocking_client_is_not_in_errors(url: str, sc
 
 @pytest.mark.parametrize("url", ["401"], indirect=True)
 async def test_failed_renewal_does_not_log_the_token(url: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When `on_unauthorized` raises, it should keep the rejected token out of the logged traceback."""
+    """When the `on_unauthorized` callback raises after a 401, the logged traceback should not contain the bearer token."""
 
     async def fail() -> None:
         raise OSError
