@@ -37,6 +37,7 @@ DESCRIPTIONS = {
     "patch": "the body to write",
     "children": "the informer",
     "conditions": "Conditions",
+    "coro": "a coroutine",
     "crd": "CustomResourceDefinition",
     "field_selector": "field selector",
     "hostname": "host name",
@@ -54,20 +55,6 @@ DESCRIPTIONS = {
 }
 # The value was accepted, but names an object, an index, a node or a context that does not exist.
 NOT_FOUND = (InformerError, KeyError, ConfigError, eviction.DrainError, testing.StatusError)
-# These errors do not name their argument. Whether the call fails depends on the state or on the value's contents, so a
-# check of the type would reject calls that work.
-UNNAMED = {
-    "api_source.selects": {"labels"},
-    "degraded_source.selects": {"labels"},
-    "budgets.waiting": {"since"},
-    "server.kubeconfig": {"token"},
-    "faults.status_answer": {"causes"},
-    "testing.StatusError": {"details", "metadata", "headers"},
-    "server.role": {"name"},
-    "source.create": {"name", "spec", "namespace", "labels"},
-    "source.update": {"spec", "labels"},
-    "testing.eviction.budget": {"match_labels"},
-}
 
 
 def names(error, argument):
@@ -83,14 +70,11 @@ def names(error, argument):
 )
 async def test_error_names_the_argument_of_the_wrong_type(target):
     """When a dict, a string, None or a timedelta makes a call fail, it should raise an error that names the argument."""
-    assert await error_of(target, {}) is None, "add the valid arguments to tests/wrong_arguments.py"
+    assert await error_of(target, {}) is None, "add the valid arguments to tests/valid_arguments.py"
     unclear = [
         f"{argument}={kind}: {error!r}"
         for (argument, kind), error in (await errors_by_argument(target)).items()
-        if error is not None
-        and not isinstance(error, NOT_FOUND)
-        and not names(error, argument)
-        and argument not in UNNAMED.get(target, ())
+        if error is not None and not isinstance(error, NOT_FOUND) and not names(error, argument)
     ]
     assert not unclear, "\n".join(unclear)
 
@@ -116,6 +100,18 @@ async def test_malformed_field_of_a_body_is_named_without_its_value(field):
     error = await error_of("context.apply", {"resource": SECRETS, "body": body})
     assert names(error, field)
     assert "hunter2" not in str(error)
+
+
+def test_note_names_only_the_argument_of_the_wrong_type():
+    """When one of several arguments cannot be stored, it should keep the original error and name only that argument."""
+    with pytest.raises(TypeError, match="not JSON serializable") as raised:
+        testing.FakeListerWatcher(PODS).create("a", timedelta(1), namespace="shop")
+    assert raised.value.__notes__ == ["spec must be a JSON value, not timedelta"]
+
+
+def test_labels_of_a_fake_object_may_be_pairs():
+    """When the labels are a list of pairs instead of a dict, it should store them."""
+    assert testing.FakeListerWatcher(PODS).create("a", labels=[("a", "b")]).metadata.labels == {"a": "b"}
 
 
 def test_class_with_unhashable_instances_is_a_valid_throttle_key():

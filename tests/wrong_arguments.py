@@ -1,23 +1,17 @@
-"""Calls each public function with one wrong value, in a small running operator that supplies the other arguments."""
+"""Calls each public function with one wrong value, and with valid values for its other arguments."""
 
 import asyncio
 import inspect
-import os
-from contextlib import AsyncExitStack, asynccontextmanager, chdir, contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from enum import Enum
 from itertools import product
-from tempfile import TemporaryDirectory
-from unittest import mock
-
-from prometheus_client import CollectorRegistry
 
 import eviction.blocking
 import informer
 from informer import blocking, conditions, controller, testing
-from informer.resources import CONFIG_MAPS, NODES, PODS, SECRETS
+from informer.resources import SECRETS
 from informer.testing import faults
-from informer.testing.eviction import BUDGETS, FakeEvictions
+from tests.valid_arguments import World
 
 WRONG = {"dict": {"zz": "zz"}, "str": "zz", "None": None, "timedelta": timedelta(seconds=5)}
 MODULES = {
@@ -43,7 +37,7 @@ METHODS = {
     "factory": "informer remove_informer wait_for_sync",
     "shared": "add_handler add_index add_namespace reconnect remove_namespace selects wait_for_sync wait_for_version wait_until",
     "shared.lister": "by_index get index_values list withheld",
-    "idle": "controller singleton task",
+    "manager": "controller singleton task",
     "controller": "add finalizer on_deleted owns watches",
     "context": "apply create delete event get get_or_create json_patch patch patch_object patch_status resource_for wrote",
     "queue": "add done postpone",
@@ -52,7 +46,7 @@ METHODS = {
     "deadline": "clamp earliest",
     "drainer": "forget step",
     "permit": "refused",
-    "budgets": "drop follow forget predict_refusals quarantined set verdict waiting",
+    "budgets": "drop follow forget headroom predict_refusals quarantined set verdict waiting",
     "metrics": "attempted passed released throttled",
     "resource": "path",
     "shard": "has may_have",
@@ -69,18 +63,17 @@ METHODS = {
     "blocking_registration": "wait_for_sync",
     "testing.eviction": "FakeEvictions budget",
     "server": "add_resource add_subresource allow compact create delete end_watches expire_watches forbid get kubeconfig"
-    " objects open_watches patch put_raw remove_resource restore role send_to_watches update wait_until",
+    " lists objects open_watches patch put_raw remove_resource restore role send_to_watches update wait_until watches",
     "server.faults": "add",
     "source": "bookmark count create delete drop_watches fail_lists fail_watches list update watch",
     "evictions": "deny overload",
+    "virtual_clock": "shift",
 }
 NOT_CALLED = {
     # Only the library constructs these.
     *("Context", "Controller", "Index", "Lister", "Permit", "Singleton", "Connection", "Registration", "Exchange"),
-    # These own an event loop.
-    *("run", "VirtualTimeLoop"),
 }
-# The valid arguments that differ from those in `world`.
+# The valid arguments that differ from those of a `World`.
 OWN_ARGUMENTS = {
     "checks.of_type": {"name": "integer"},
     "informer.Resource.parse": {"text": "pods.v1"},
@@ -111,14 +104,28 @@ OWN_ARGUMENTS = {
     "server.wait_until": {"condition": lambda: True},
     "server.faults.add": {"match": testing.Match(), "faults": faults.Pass()},
     "server.add_resource": {"resource": SECRETS},
+    "budgets.headroom": {"budget": ("shop", "a")},
     "throttle.prune": {"mark": 0},
     "budgets.predict_refusals": {"pods": []},
     "source.create": {"name": "b"},
+    "eviction.DrainError": {"result": eviction.DrainResult({})},
+    **{
+        f"{source}.watch": {"options": informer.WatchOptions(resource_version="1")}
+        for source in ("source", "api_source", "degraded_source")
+    },
+}
+# These read some arguments only if there is a request, a watch or an informer, which building the named value provides.
+PREREQUISITES = {
+    **{f"server.{verb}_watches": "context" for verb in ("end", "expire", "open", "send_to")},
+    **{f"server.{name}": "context" for name in ("lists", "watches", "remove_resource", "restore")},
+    "factory.wait_for_sync": "informer",
+    "blocking_factory.stop": "blocking_shared",
+    "blocking_factory.wait_for_sync": "blocking_shared",
 }
 
 
 def targets():
-    """Return the path of each function and constructor, starting from a name in `world`."""
+    """Return the path of each function and constructor, starting from a module or a value of a `World`."""
     found = [f"{owner}.{name}" for owner, names in METHODS.items() for name in names.split()]
     for prefix, module in MODULES.items():
         found += [f"{prefix}.{name}" for name in module.__all__ if _is_called(name, getattr(module, name))]
@@ -140,181 +147,12 @@ def _has_signature(cls):
 
 def is_blocking(target):
     """Return whether the target blocks its thread, and so needs a server that runs in real time."""
-    return target.startswith("blocking")
+    return target.startswith("blocking") or target == "testing.run"
 
 
-async def _nothing(*_):
-    pass
-
-
-@contextmanager
-def _default_kubeconfig(server):
-    """Make the fake server the default cluster, so that no call can read the machine's kubeconfig."""
-    with TemporaryDirectory() as folder, chdir(folder):
-        path = server.kubeconfig(f"{folder}/kubeconfig")
-        with mock.patch.dict(os.environ, KUBECONFIG=str(path)):
-            yield path
-
-
-@contextmanager
-def _blocking_objects():
-    with blocking.connect() as client, blocking.InformerFactory(client) as factory:
-        shared = factory.informer(CONFIG_MAPS, namespace=["shop"])
-        shared.wait_for_sync()
-        yield {
-            "client": client,
-            "informer": shared,
-            "blocking_factory": factory,
-            "blocking_shared": shared,
-            "blocking_registration": shared.add_handler(on_add=id),
-        }
-
-
-@asynccontextmanager
-async def world(target):
-    """Yield valid values by parameter name, and the objects whose methods are called, while a reconcile is running."""
-    contexts, finished = asyncio.Queue(), asyncio.Event()
-
-    async def reconcile(_, context):
-        contexts.put_nowait(context)
-        await finished.wait()
-
-    async with (
-        testing.FakeApiServer([CONFIG_MAPS, NODES, PODS, BUDGETS]) as server,
-        server.api_client() as api,
-        AsyncExitStack() as stack,
-    ):
-        kubeconfig = stack.enter_context(_default_kubeconfig(server))
-        evictions = FakeEvictions(server)
-        server.create(NODES, {"metadata": {"name": "a"}})
-        obj = server.create(CONFIG_MAPS, {"metadata": {"name": "a", "namespace": "shop"}})
-        pod = server.create(PODS, {"metadata": {"name": "a", "namespace": "shop"}})
-        settings = {"api": api, "leader_election": False, "port": None, "handle_signals": False}
-        async with controller.Manager("a", **settings) as manager, controller.Manager("b", **settings) as idle:
-            shared = manager.factory.informer(CONFIG_MAPS, namespace=["shop"])
-            shared.add_index("app", lambda _: [])
-            manager.controller(manager.factory.informer(PODS), reconcile)
-            running = asyncio.create_task(manager.run())
-            other = idle.factory.informer(PODS)
-            now = datetime.now(UTC)
-            source = testing.FakeListerWatcher(PODS)
-            source.create("a")
-            queue = controller.WorkQueue()
-            queue.add("a")
-            throttle = eviction.EvictionThrottle()
-            api_source = informer.ApiListerWatcher(api, PODS, label_selector="a=b", shard=informer.Shard(0, 2))
-            values = {
-                **settings,
-                **dict.fromkeys(
-                    ("name", "node", "plural", "group", "uid", "value", "expected", "message", "field"), "a"
-                ),
-                **dict.fromkeys(
-                    (
-                        "timeout",
-                        "delay",
-                        "seconds",
-                        "total",
-                        "requeue_after",
-                        "silent_for",
-                        "failures",
-                        "count",
-                        "limit",
-                        "allowed",
-                    ),
-                    5,
-                ),
-                **dict.fromkeys(("reconcile", "function", "list_objects", "watch_objects"), _nothing),
-                **dict.fromkeys(("condition", "predicate", "wake", "rule", "callback"), lambda _: True),
-                **dict.fromkeys(("obj", "answer"), obj),
-                "pod": pod,
-                "job": {"kind": "Job"},
-                "workload": {"kind": "Deployment"},
-                "metadata": informer.ObjectMeta(),
-                "exc": OSError(),
-                "body": {"metadata": {"name": "b"}},
-                "manifest": obj,
-                **dict.fromkeys(("type", "reason"), "Ready"),
-                **dict.fromkeys(("problems", "keys", "operations", "live", "words"), ()),
-                "api_client": api,
-                "server": server,
-                "resource": CONFIG_MAPS,
-                "source": source,
-                "factory": idle.factory,
-                "informer": idle.factory.informer(BUDGETS),
-                "throttle": throttle,
-                "registry": CollectorRegistry(),
-                "pods": [pod],
-                "nodes": ["a"],
-                "key": "shop/a",
-                "namespace": "shop",
-                "path": "spec.size",
-                "version": "v1",
-                "resource_version": "1",
-                "index": 0,
-                "status": True,
-                "text": "",
-                "patch": {"metadata": {"labels": {"a": "b"}}},
-                "raw": b'{"metadata": {"name": "a"}}',
-                "started_at": datetime.now(UTC),
-                "crd": {"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": {"type": "object"}}}]}},
-                "kubeconfig": kubeconfig.read_text(),
-                "item": await queue.get(),
-                "result": eviction.DrainResult({}) if target == "eviction.DrainError" else eviction.Requeue.DONE,
-                "options": informer.WatchOptions(resource_version="1")
-                if target.endswith(".watch")
-                else informer.ListOptions(),
-                "labels": {"a": "b"},
-                "match_labels": {"a": "b"},
-                "entry": informer.QuarantinedObject(
-                    BUDGETS, "shop/a", "a", "1", (), now, now, 1, informer.ObjectMeta()
-                ),
-                "data": b"",
-                "verb": "list",
-                "budget": testing.eviction.budget("a", {"a": "b"}, allowed=1),
-                "refusal": eviction.classify_refusal(OSError()),
-            }
-            if is_blocking(target):
-                objects = _blocking_objects()
-                values |= await asyncio.to_thread(objects.__enter__)
-                stack.push_async_callback(asyncio.to_thread, objects.__exit__, None, None, None)
-            owners = (
-                values
-                | MODULES
-                | {
-                    "shared": shared,
-                    "idle": idle,
-                    "controller": idle.controller(other, _nothing, name="first"),
-                    "context": await contexts.get(),
-                    "queue": queue,
-                    "evictions": evictions,
-                    "permit": throttle.acquire("other"),
-                    "budgets": eviction.BudgetIndex(throttle, wake=id),
-                    "metrics": eviction.EvictionMetrics(CollectorRegistry(), throttle=throttle),
-                    "shard": informer.Shard(0, 2),
-                    "kube_object": informer.KubeObject.parse(values["raw"]),
-                    "check": informer.checks.duration("spec.ttl"),
-                    "quarantine": informer.Quarantine(),
-                    "registration": shared.add_handler(on_add=id),
-                    "backoff": controller.Backoff(),
-                    "singleton": idle.singleton(_nothing, name="single"),
-                    "api_source": api_source,
-                    "degraded_source": informer.DegradedListerWatcher(api_source),
-                    "results": eviction.PassResults(),
-                    "deadline": eviction.Deadline.since(datetime.now(UTC), 60),
-                    "drainer": eviction.Drainer(idle.factory, wake=print),
-                }
-            )
-            try:
-                yield owners, values
-            finally:
-                finished.set()
-                await manager.stop()
-                await running
-
-
-def resolve(target, owners):
+async def _resolve(target, world):
     first, *rest = target.split(".")
-    found = owners[first]
+    found = MODULES.get(first) or await world.get(first)
     for name in rest:
         found = getattr(found, name)
     return found
@@ -323,24 +161,30 @@ def resolve(target, owners):
 async def errors_by_argument(target):
     """Return the exception, or None, of a call with each wrong value in each argument."""
     errors = {}
-    async with world(target) as shared:
-        function = resolve(target, shared[0])
-        # A new world for each call is slow, and constructors do not change it, except by registering metrics.
+    async with World.as_default_cluster() as shared:
+        function = await _resolve(target, shared)
+        # Constructors do not change their world, except by registering metrics. Any other call gets a new world.
         can_share = inspect.isclass(function) and function is not eviction.EvictionMetrics
         for name, (kind, value) in product(inspect.signature(function).parameters, WRONG.items()):
-            call = _call(target, {name: value}, *shared) if can_share else error_of(target, {name: value})
-            errors[name, kind] = await call
+            async with World() as fresh:
+                errors[name, kind] = await _call(target, {name: value}, shared if can_share else fresh)
     return errors
 
 
 async def error_of(target, replaced):
     """Call a target with valid arguments, except for those in `replaced`, and return its exception or None."""
-    async with world(target) as (owners, values):
-        return await _call(target, replaced, owners, values)
+    async with World.as_default_cluster() as world:
+        return await _call(target, replaced, world)
 
 
-async def _call(target, replaced, owners, values):
-    function = resolve(target, owners)
+async def _valid_value(target, name, world):
+    return await world.get("blocking_shared" if name == "informer" and is_blocking(target) else name)
+
+
+async def _call(target, replaced, world):
+    function = await _resolve(target, world)
+    if target in PREREQUISITES:
+        await world.get(PREREQUISITES[target])
     given = OWN_ARGUMENTS.get(target, {}) | replaced
     positional, named = [], {}
     for name, parameter in inspect.signature(function).parameters.items():
@@ -350,7 +194,7 @@ async def _call(target, replaced, owners, values):
         if parameter.kind is parameter.POSITIONAL_ONLY and is_optional:
             positional.append(given.get(name, parameter.default))
         elif name in given or not is_optional:
-            value = given.get(name, values.get(name))
+            value = given[name] if name in given else await _valid_value(target, name, world)
             if parameter.kind in {parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL}:
                 positional.append(value)
             else:
@@ -363,7 +207,7 @@ async def _call(target, replaced, owners, values):
                 result = function(*positional, **named)
             if inspect.isawaitable(result):
                 await result
-            elif isinstance(result, blocking.Connection):
+            elif isinstance(result, blocking.Connection | testing.VirtualTimeLoop):
                 await asyncio.to_thread(result.close)
             elif target.startswith("informer.connect") or target.endswith(".watch"):
                 async with result:

@@ -23,6 +23,7 @@ from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import EvictionThrottle
+from informer.core.arguments import noting_wrong_type
 
 if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics
@@ -275,7 +276,7 @@ class BudgetIndex:
 
     def headroom(self, budget: tuple[str, str], /) -> int | None:
         """Return how many disruptions the PDB with this `(namespace, name)` allows, or None if that is unknown."""
-        with self._lock:
+        with self._lock, noting_wrong_type("budget", budget, tuple, "a (namespace, name) tuple"):
             known = self._budgets.get(budget[0], {}).get(budget[1])
             return None if known is None else known.headroom
 
@@ -298,7 +299,8 @@ class BudgetIndex:
                 waiters = self._waiters.setdefault(budget_key, {})
                 waiters.setdefault(key, _Waiter(self._order, armed)).pods[ref] = None
                 self._budget_keys.setdefault(key, {})[budget_key] = None
-            changed = since is not None and self._freed_since(ref, selecting, since)
+            with noting_wrong_type("since", since, int | None, "the result of throttle.mark()"):
+                changed = since is not None and self._freed_since(ref, selecting, since)
             if changed:
                 self._forget(key)
         if changed:

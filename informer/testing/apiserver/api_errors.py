@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from informer.core.arguments import dict_argument
 from informer.core.resource import Resource
 
 Json = Mapping[str, Any]
@@ -55,7 +56,7 @@ class StatusError(Exception):
         super().__init__(f"{code} {reason}: {message}")
         self.code = code
         self.reason = reason
-        self.headers = dict(headers or {})
+        self.headers = dict_argument("headers", headers or {})
         self.body = status_body(code, reason, message, details=details, metadata=metadata)
 
 
@@ -63,12 +64,17 @@ def status_body(
     code: int, reason: str, message: str, *, details: Json | None = None, metadata: Json | None = None
 ) -> dict[str, Any]:
     """Build the `v1.Status` of a failure. Like the real server, omit an empty reason and absent details."""
-    body: dict[str, Any] = {"kind": "Status", "apiVersion": "v1", "metadata": dict(metadata or {}), "status": "Failure"}
+    body: dict[str, Any] = {
+        "kind": "Status",
+        "apiVersion": "v1",
+        "metadata": dict_argument("metadata", metadata or {}),
+        "status": "Failure",
+    }
     body["message"] = message
     if reason:
         body["reason"] = reason
     if details is not None:
-        body["details"] = dict(details)
+        body["details"] = dict_argument("details", details)
     body["code"] = code
     return body
 
