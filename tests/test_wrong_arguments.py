@@ -69,7 +69,9 @@ def names(error, argument):
     [pytest.param(target, marks=[pytest.mark.real_time] if is_blocking(target) else []) for target in targets()],
 )
 async def test_error_names_the_argument_of_the_wrong_type(target):
-    """When a dict, a string, None or a timedelta makes a call fail, it should raise an error that names the argument."""
+    """When a public function fails because an argument has the wrong type (a dict, a string, None or a timedelta), the
+    error should name that argument.
+    """
     assert await error_of(target, {}) is None, "add the valid arguments to tests/valid_arguments.py"
     unclear = [
         f"{argument}={kind}: {error!r}"
@@ -88,14 +90,18 @@ async def test_error_names_the_argument_of_the_wrong_type(target):
     ],
 )
 def test_common_mistake_is_reported_with_its_fix(call, message):
-    """When an argument has a plausible but wrong type, it should raise TypeError that says what to pass instead."""
+    """When a call has a plausible but wrong argument, such as a timedelta instead of seconds, it should raise a
+    TypeError that says what to pass instead.
+    """
     with pytest.raises(TypeError, match=message):
         call()
 
 
 @pytest.mark.parametrize("field", ["metadata", "stringData"])
 async def test_malformed_field_of_a_body_is_named_without_its_value(field):
-    """When the metadata or stringData of an applied Secret is not a dict, it should name the field but not its value."""
+    """When `context.apply` is given a Secret whose `metadata` or `stringData` is not a dict, the error should name the
+    field without revealing its value.
+    """
     body = {"metadata": {"name": "a"}, field: "hunter2"}
     error = await error_of("context.apply", {"resource": SECRETS, "body": body})
     assert names(error, field)
@@ -134,7 +140,9 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
     ],
 )
 async def test_note_on_an_argument_stays_out_of_the_quarantine_reason(parse, reason):
-    """When a `decode` function passes None to a parser, it should report the original error without the note."""
+    """When a user's `decode` callback fails on a call such as `Duration.parse(None)`, the object should be reported as
+    invalid with the original error text. The "must be ..." hint that is added for programmers should be left out.
+    """
     source = testing.FakeListerWatcher(PODS)
     source.create("a")
     degraded = DegradedListerWatcher(source, decode=lambda _: parse(None))
@@ -155,7 +163,9 @@ class Indexed:
 
 
 async def test_pods_may_be_an_iterable_with_only_getitem():
-    """When the pods can be iterated only through `__getitem__`, it should select and evict them."""
+    """When a collection of pods has `__getitem__` but no `__iter__`, `pods_to_evict` and `evict_node` should still
+    accept it.
+    """
     async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
         FakeEvictions(server)
         pods = Indexed(server.create(PODS, {"metadata": {"name": "a"}}))
@@ -165,7 +175,9 @@ async def test_pods_may_be_an_iterable_with_only_getitem():
 
 
 async def test_evict_node_accepts_partial_test_doubles():
-    """When a test double has only the methods that `evict_node` calls on that path, it should accept the double."""
+    """When `evict_node` is given mocks as `throttle`, `budgets` or `metrics`, it should accept mocks that have only the
+    methods it actually calls.
+    """
     expired = eviction.Deadline.since(datetime.now(UTC), 0, zero="expired")
     async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
         pods = [server.create(PODS, {"metadata": {"name": "a"}})]
@@ -185,14 +197,18 @@ async def test_evict_node_accepts_partial_test_doubles():
 
 
 def test_disabled_throttle_accepts_an_unhashable_key():
-    """When the throttle is turned off, and so stores no keys, it should grant a permit for an unhashable key."""
+    """When throttling is disabled with `EvictionThrottle(0)`, `acquire` should succeed even if it is given an
+    unhashable value such as `{}` in place of a node name.
+    """
     throttle = eviction.EvictionThrottle(0)
     assert throttle.peek({}) is None
     assert throttle.acquire({})
 
 
 async def test_factory_checks_its_options_on_first_use():
-    """When a factory's options are a dict, it should start, and name the argument once an informer needs them."""
+    """When `InformerFactory` is given a dict as `options`, it should start normally, and raise a TypeError that names
+    `options` only when an informer is created.
+    """
     async with (
         testing.FakeApiServer([PODS]) as server,
         server.api_client() as api,
@@ -203,22 +219,30 @@ async def test_factory_checks_its_options_on_first_use():
 
 
 def test_informer_accepts_a_partial_double_of_its_options():
-    """When the options have only the field that the constructor reads, it should construct the informer."""
+    """When `SharedInformer` is given a stub with only a `name` attribute in place of `InformerOptions`, the constructor
+    should accept it.
+    """
     assert SharedInformer(testing.FakeListerWatcher(PODS), options=SimpleNamespace(name="a")).name == "pods.v1 (a)"
 
 
 async def test_withheld_accepts_an_unhashable_namespace_with_a_single_cache():
-    """When an informer has one cache for all namespaces, it should find nothing withheld in an unhashable namespace."""
+    """When `lister.withheld`, which lists the invalid objects hidden from the cache, is given a list as `namespace` on
+    a cluster-wide informer, it should return [] instead of raising.
+    """
     async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
         await pods.wait_for_sync()
         assert pods.lister.withheld(namespace=["shop"]) == []
 
 
 async def test_delete_leaves_a_serializable_uid_to_the_server():
-    """When the uid of a delete is not a string but can be sent as JSON, it should not be rejected by the library."""
+    """When `context.delete` is given a `uid` that is JSON-serializable but not a string, it should not reject the value
+    on the client side.
+    """
     assert await error_of("context.delete", {"uid": {"a": "b"}}) is None
 
 
 async def test_dict_as_a_finalizer_name_raises_value_error():
-    """When a finalizer's name is a dict, it should raise ValueError, as for any name without a domain."""
+    """When `controller.finalizer` is given a dict as the name, it should raise ValueError, as it does for any name
+    without a domain prefix.
+    """
     assert isinstance(await error_of("controller.finalizer", {"name": {}}), ValueError)
