@@ -109,14 +109,16 @@ async def test_malformed_field_of_a_body_is_named_without_its_value(field):
 
 
 def test_note_names_only_the_argument_of_the_wrong_type():
-    """When one of several arguments cannot be stored, it should keep the original error and name only that argument."""
+    """When `FakeListerWatcher.create` is given a timedelta as `spec`, it should raise the original JSON TypeError, with
+    an exception note that names `spec` and no other argument.
+    """
     with pytest.raises(TypeError, match="not JSON serializable") as raised:
         testing.FakeListerWatcher(PODS).create("a", timedelta(1), namespace="shop")
     assert raised.value.__notes__ == ["spec must be a JSON value, not timedelta"]
 
 
 def test_labels_of_a_fake_object_may_be_pairs():
-    """When the labels are a list of pairs instead of a dict, it should store them."""
+    """When `FakeListerWatcher.create` is given `labels` as a list of pairs, it should store them as a dict."""
     assert testing.FakeListerWatcher(PODS).create("a", labels=[("a", "b")]).metadata.labels == {"a": "b"}
 
 
