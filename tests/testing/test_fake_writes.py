@@ -617,6 +617,15 @@ async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServ
         server.patch(CONFIG_MAPS, "a", {"binaryData": {}})
 
 
+async def test_immutable_object_stored_with_empty_data_accepts_labels(server: FakeApiServer):
+    """When `put_raw` has stored an immutable ConfigMap with an empty `data`, it should accept new labels."""
+    server.add_resource(CONFIG_MAPS)
+    made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True})
+    server.put_raw(CONFIG_MAPS, "a", lambda _: json.dumps(made | {"data": {}}).encode())
+    patched = server.patch(CONFIG_MAPS, "a", {"metadata": {"labels": {"tier": "x"}}})
+    assert patched["metadata"]["labels"] == {"tier": "x"}
+
+
 async def test_merge_patch_may_be_any_mapping(server: FakeApiServer):
     """When `server.patch` is given a Mapping that is not a dict, such as a MappingProxyType, it should treat it as a
     merge patch.

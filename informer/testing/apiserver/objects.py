@@ -507,6 +507,7 @@ class Objects:
             return
         text = "field is immutable when `immutable` is set"
         # The real server defaults a ConfigMap's `data` to an empty map, but not its `binaryData`.
+        before = before | {"data": before.get("data") or None}
         new = new | {"data": new.get("data") or None}
         changed = [part for part in ("immutable", "data", "binaryData") if new.get(part) != before.get(part)]
         if changed:
