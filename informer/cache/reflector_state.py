@@ -230,7 +230,7 @@ class ReflectorState:
         if self.streams.enabled and self.streams.problem:
             _log.warning("%s: %s; using LIST from now on", self.name, self.streams.problem)
             self.streams.enabled = False
-        self.streams.reset()
+        self.streams.on_list()
         self.advance(version)
         self.synced = True
         self.require_latest = self.overdue = self._watches_fail = False
@@ -323,7 +323,8 @@ class ReflectorState:
                     self.pagination.on_list()
                 self._on_failed_list(now)
             case Phase.STREAM:
-                self.lists_due = max(0, self.lists_due - 1)
+                if not self.streams.repeats_fallback(error):  # otherwise the fallback belongs to the same attempt
+                    self.lists_due = max(0, self.lists_due - 1)
                 if self.streams.on_error(error):
                     return True
             case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list

@@ -20,6 +20,9 @@ class StreamingLists:
     again. It is also tried again if the third failure itself shows an outage, which may have ended just before the
     ordinary list, or if that stream was complete but exceeded `max_bad`.
 
+    A gateway that fails every stream looks like such an outage. So that it does not delay every relist, one stream that
+    fails in this way is enough for a fallback if the previous list was a fallback too.
+
     Attributes:
         enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
         problem: The reason for disabling streaming if the next ordinary list succeeds, or an empty string.
@@ -32,6 +35,7 @@ class StreamingLists:
     sensitive: bool = False
     _failed: int = 0
     _unfinished: int = 0
+    _last_list_was_fallback: bool = False
 
     @property
     def usable(self) -> bool:
@@ -42,11 +46,18 @@ class StreamingLists:
         """Record that the server accepted a stream. The stream counts as unfinished until its list is complete."""
         self._unfinished += 1
 
+    def repeats_fallback(self, error: Exception) -> bool:
+        """Return whether this error of a stream causes a fallback because the previous list needed one too."""
+        return self._last_list_was_fallback and _is_outage(error)
+
     def on_error(self, error: Exception) -> bool:
         """Record that a stream failed.
 
         Return True if the server cannot stream lists, so the fallback needs no backoff.
         """
+        if self.repeats_fallback(error):
+            self._failed = STREAM_ATTEMPTS
+            return not (isinstance(error, ApiError) and error.retry_after)
         self._failed += 1
         status, reason = (error.status, error.reason) if isinstance(error, ApiError) else (0, "")
         if status in {400, 405, 422}:
@@ -63,6 +74,11 @@ class StreamingLists:
             may_quote_secret = self.sensitive and not isinstance(error, InformerError)
             self.problem = f"streaming lists fail: {type(error).__name__ if may_quote_secret else error}"
         return status in {400, 405, 422} or reason == "UnmarkedList"
+
+    def on_list(self) -> None:
+        """Record that a list of either kind has succeeded."""
+        self._last_list_was_fallback = not self.usable
+        self.reset()
 
     def reset(self) -> None:
         """Clear the failure counts and the reason for a fallback."""
