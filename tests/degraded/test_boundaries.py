@@ -71,8 +71,8 @@ async def test_list_passes_items_to_on_item_instead_of_the_page():
 
 
 def test_selects_is_undecided_unless_the_wrapped_source_decides():
-    """When a caller asks `DegradedListerWatcher.selects(namespace, labels)` whether the watch covers such an object, it
-    should delegate to the wrapped ListerWatcher, or return None (unknown) if that has no such method.
+    """When the wrapper that filters out invalid objects is asked whether it watches a given namespace and labels, it
+    should ask the ListerWatcher that it wraps, or return None (unknown) if that cannot tell.
     """
     source = Scripted()
     wrapper = DegradedListerWatcher(source, checks=CHECKS)

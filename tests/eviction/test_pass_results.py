@@ -146,8 +146,10 @@ def test_exception_keeps_all_reported_requeues() -> None:
     assert [str(error) for error in caught.value.exceptions] == ["b is broken"]
 
 
-def test_several_exceptions_of_one_part_are_all_kept() -> None:
-    """When two `PassResults.collect` blocks with the same name raise, both exceptions should be kept."""
+def test_two_exceptions_for_one_node_are_both_reported() -> None:
+    """When the work on one node raises twice inside `with results.collect(node)`, `results.errors[node]` should be an
+    ExceptionGroup with both exceptions.
+    """
     results = PassResults(clock=Clock())
     for text in ("one", "two"):
         with results.collect("a"):

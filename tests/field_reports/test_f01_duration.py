@@ -102,5 +102,7 @@ def test_f01_valid_duration_is_accepted(value: str) -> None:
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)
 def test_f01_invalid_duration_is_rejected(value: object) -> None:
-    """When Go cannot parse a duration, the check should reject it."""
+    """When a value would fail to decode as a `metav1.Duration` in a Go controller, `checks.duration` should reject it
+    too.
+    """
     assert checks.duration("x").rule(to_bytes(value))

@@ -84,9 +84,9 @@ async def test_marker_set_again_after_three_seconds_causes_no_backoff(server, ca
 
 
 @pytest.mark.parametrize("verb", VERBS)
-async def test_marker_set_again_within_three_seconds_is_a_fight(server, caplog, verb):
-    """When another client restores an annotation 2.9 s after each reconcile clears it, which is within the 3 s that
-    count as a revert, the controller should back off and warn once.
+async def test_annotation_restored_within_three_seconds_causes_a_backoff(server, caplog, verb):
+    """When each reconcile removes an annotation and another client puts it back within 3 s, the controller should back
+    off and warn once.
     """
     after_writes(server, lambda: asyncio.get_running_loop().call_later(2.9, edit, server), name="a")
     edit(server)

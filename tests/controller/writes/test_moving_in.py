@@ -456,8 +456,8 @@ async def test_take_fields_of_none_takes_nothing(server):
 
 
 async def test_deletion_during_a_migration_does_not_hide_the_apply_error(server):
-    """When `apply(take_fields_of=...)` gets a 500 and cannot roll managedFields back because the object has been
-    deleted, it should raise the original 500.
+    """When an apply gets a 500 after taking over another field manager's fields, it should raise that 500, even if it
+    cannot give the fields back because the object has been deleted.
     """
     await made_by_old(server)
 

@@ -503,8 +503,8 @@ async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation
 
 
 async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: Any) -> None:
-    """When the eviction request for one of two replicas takes longer than a grace period, `drain` should keep delaying
-    the eviction of the other replica.
+    """When a workload has two replicas and the request to evict the first takes 35 s, `drain` should not evict the
+    second meanwhile, so that one replica stays ready.
     """
     nodes = server.nodes(2)
     first, last = map(server.pod, nodes)

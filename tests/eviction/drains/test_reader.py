@@ -15,9 +15,9 @@ from .simulation import NODES, Simulation
 from .test_commands import INTERNAL_ERROR
 
 
-async def test_a_failed_read_stops_evictions(server: Simulation, api: Any) -> None:
-    """When another client uncordons the node and GETs of the node fail, `drain` should evict no pod until it has
-    cordoned the node again.
+async def test_uncordoned_node_gets_no_evictions_while_reads_fail(server: Simulation, api: Any) -> None:
+    """When the watch reports that someone uncordoned the node, and GETs of the node then fail, `drain` should evict no
+    pod until it has cordoned the node again.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))

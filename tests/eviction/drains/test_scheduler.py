@@ -218,9 +218,9 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
     assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
 
 
-async def test_late_node_without_a_pdb_releases_the_next(server: Simulation, api: Any) -> None:
-    """When the first of two nodes is slow to GET and turns out to have no pod under a PDB, `drain` should evict the
-    second node's PDB-protected pod as soon as it knows that the first does not need the PDB.
+async def test_second_node_uses_a_pdb_once_the_first_has_no_pod_under_it(server: Simulation, api: Any) -> None:
+    """When the first of two nodes turns out to have no pod under a PDB, `drain` should evict the second node's pod at
+    once. Nodes take turns at a PDB in order, so the second waits while the first is still being read.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
