@@ -57,7 +57,7 @@ class EvictionMetrics:
         )
         self._throttled = Counter(
             "eviction_throttled",
-            "How often the evictions of a node were postponed instead of being sent to the API server, for example to back off after a rejection.",
+            "How often this process chose to wait instead of sending a node's evictions, for example to back off after a rejection. It counts once per node and try, not per pod.",
             ["reason"],
             registry=registry,
         )
@@ -134,7 +134,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of PodDisruptionBudgets that are blocking a drain, plus the pods whose eviction is rejected for another reason. In a program that calls evict_node instead, the number of nodes with a rejected eviction.",
+            "Above 0 while rejected evictions are waiting to be retried. A drain counts 1 for each blocking PodDisruptionBudget and for each pod that something else blocks. evict_node counts 1 for each blocked node.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

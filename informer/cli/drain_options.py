@@ -171,7 +171,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_selector,
         default="",
         metavar="LABELS",
-        help="evict the pods that match this label selector after the node's ordinary pods are gone",
+        help="evict the pods that match this label selector only after the node's other pods are gone; they do not "
+        "wait for system-critical pods",
     )
     _switch(
         group,

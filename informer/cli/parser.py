@@ -89,7 +89,8 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         metavar="TEXT",
         help="find the objects that a Go, Java or Rust controller fails to decode. TEXT is the error from its log, "
         "such as 'json: cannot unmarshal string into ...', or - to read the log from standard input. Without RESOURCE, "
-        "the kind in the error is searched, or else all custom resources. Without -n, all namespaces are searched",
+        "the kind that the error names is searched, or all custom resources if it names none. Without -n, all "
+        "namespaces are searched",
     )
     scan.add_argument(
         "--model",
@@ -160,7 +161,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "--allow",
         action=_Allow,
         metavar="WORDS",
-        help="comma-separated strings that the preceding --check also accepts, such as Never or the values of an enum",
+        help="comma-separated strings that the preceding --check accepts as valid: all the values of an enum, or "
+        "exceptions to another type, such as the word Never in a duration field",
     )
     schemas = command.add_mutually_exclusive_group()
     schemas.add_argument(
@@ -199,8 +201,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "--request-timeout",
         type=_timeout,
         default=timeouts.REQUEST,
-        metavar="N",
-        help="how long to wait for one page of a list or for a watch to open, in seconds or as a duration such as 5m "
+        metavar="TIME",
+        help="how long to wait for the API server to respond to one request, in seconds or as a duration such as 5m "
         "(default: %(default)g seconds)",
     )
 

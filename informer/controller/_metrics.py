@@ -142,7 +142,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
         families = _known[registry] = _Families(
             Counter(
                 "informer_reconcile",
-                "Completed reconciles. result is success, requeue, error, timeout or terminal.",
+                "Completed reconciles. result is success, requeue, error, timeout or terminal (an error that is not retried).",
                 [*label, "result"],
                 registry=registry,
             ),
@@ -170,7 +170,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Counter(
                 "informer_writes",
-                "Writes that reconciles requested, by outcome: sent (the API server accepted it), refused (it failed), or skipped (it was a no-op).",
+                "Writes that reconciles requested, by outcome: sent (succeeded), refused (failed for any reason, including a timeout or network error), or skipped (not needed, because it would change nothing).",
                 ["manager", "resource", "verb", "outcome"],
                 registry=registry,
             ),
