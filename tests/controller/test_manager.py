@@ -267,8 +267,8 @@ async def test_repeated_event_increments_its_count(server: FakeApiServer) -> Non
 
 
 async def test_event_of_an_earlier_process_is_incremented(server: FakeApiServer) -> None:
-    """When an earlier process has recorded the same Event, it should increment the count without permission to `get`
-    Events.
+    """When an earlier process has recorded the same Event, the manager should increment its count, and need no RBAC
+    permission to `get` Events.
     """
     server.create(WEBSITES, website())
     server.faults.add(
@@ -784,8 +784,8 @@ async def test_unentered_manager_and_decoding_informer_raise_with_the_fix(server
 
 
 async def test_lease_is_kept_if_a_write_is_aborted_at_shutdown(server: FakeApiServer) -> None:
-    """When a write is aborted at shutdown, it should let the Lease expire, because the write may still reach the
-    server.
+    """When a write is aborted at shutdown, the manager should let the Lease expire instead of releasing it, because the
+    write may still reach the server.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("patch", WEBSITES), faults.NoAnswer())

@@ -122,7 +122,7 @@ def test_instances_share_nothing(official):
 
 
 @pytest.mark.long
-def test_a_subclass_keeps_its_own_state(official):
+def test_subclass_gets_unshared_defaults_and_its_post_init(official):
     """When `Reader` decodes into a user's subclass of V1ContainerPort, instances should not share a mutable default,
     and the subclass's `model_post_init` should run.
     """

@@ -196,8 +196,8 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("is_assigned", [True, False])
 async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
-    """When the caller sets `spec.ingress.tls.enabled = False` on a pydantic `Spec()` that has only defaults, the patch
-    should write False, although that is the default. Without the assignment, the stored True should stay.
+    """When the server has `tls.enabled: true` and a pydantic model's default is False, a patch with that model should
+    write False only if the caller assigned it, even inside a nested default.
     """
     tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
     ingress = make("pydantic", "Ingress", tls=(tls, tls()))

@@ -426,7 +426,9 @@ async def test_bytes_of_a_pydantic_model_are_not_encoded_again(server):
 
 
 async def test_model_dump_override_is_used(server):
-    """When a model overrides `model_dump`, that should decide what is written, and its errors should be raised."""
+    """When a pydantic model overrides `model_dump`, a write should send what the override returns, and raise any
+    exception from it.
+    """
 
     class Spec(pydantic.BaseModel):
         size: int

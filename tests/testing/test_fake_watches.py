@@ -72,7 +72,7 @@ async def test_entering_or_leaving_a_selector_sends_added_or_deleted(server: Fak
 
 
 async def test_watch_filters_by_namespace_and_field_selector(server: FakeApiServer, http: Http):
-    """When a watch has a namespace and a field selector, only such objects should come."""
+    """When a watch has a namespace and a field selector, the fake server should send only objects that match both."""
     path = "/apis/example.test/v1/namespaces/team-b/widgets"
     async with http.watch(path, resourceVersion="1", fieldSelector="metadata.name=b", timeoutSeconds="5") as answer:
         for namespace in ("team-a", "team-b"):

@@ -386,8 +386,8 @@ async def test_own_object_is_corrected_after_losing_all_its_fields(server):
     ids=str,
 )
 async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
-    """When `apply(adopt=False)` creates an object with no owner, label or annotation to recognize it by later, it
-    should add the applied-by annotation. Other applies should not add it.
+    """When an operator that never takes over other clients' objects (`adopt=False`) creates one with no owner, label or
+    annotation, it should add an annotation to recognize it as its own later. Other applies should not add it.
     """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked

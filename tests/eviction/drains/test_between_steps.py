@@ -283,7 +283,9 @@ async def test_replaced_pod_is_counted_as_gone(server: Simulation, api: Any) -> 
 
 
 async def test_drain_waits_for_a_deselected_terminating_pod(server: Simulation, api: Any) -> None:
-    """When a pod that someone else deleted no longer matches `pod_selector`, the drain should still wait for it."""
+    """When a pod is already terminating, and then loses the labels that `pod_selector` selects, the drain should still
+    wait until it is gone.
+    """
     pod = server.pod(*server.nodes(1), stops_after=9)
     server.delete(PODS, pod)
     server.later(2, lambda: server.edit(pod, labels={}))
