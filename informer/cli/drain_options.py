@@ -185,7 +185,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_duration,
         default=120,
         metavar="TIME",
-        help="how long to wait for a node's volumes to be detached, or 0 for no limit (default: 2m)",
+        help="how long to wait for a node's volumes to be detached, or 0 for no limit. After that, the node counts "
+        "as drained, unless you pass --strict (default: 2m)",
     )
     add(
         "-o",

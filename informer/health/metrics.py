@@ -83,7 +83,7 @@ _GAUGES: Mapping[str, tuple[str, Callable[[Observed, Health], float]]] = {
         lambda _, health: float(health.state == "live"),
     ),
     "informer_installed": (
-        "0 while the CRD of an optional informer is not installed, and otherwise 1.",
+        "Normally 1. It is 0 while the CRD is missing, for an informer that is configured to tolerate that.",
         lambda _, health: float(health.installed),
     ),
 }
@@ -93,7 +93,7 @@ _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "informer_events": ("Changes that were applied to the cache.", ("type",)),
     "informer_decode_failures": ("How often an invalid object was received, including repeats of the same object.", ()),
     "informer_merged_changes": (
-        "Changes that were merged with others because a handler was more than max_backlog changes behind.",
+        "Intermediate states of objects that an event handler never saw, because it was more than max_backlog changes behind.",
         (),
     ),
 }
