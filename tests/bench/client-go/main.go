@@ -1,7 +1,7 @@
 // The peer of ours.py: one client-go informer with the namespace index and one handler.
 // Like worker.py, it takes its task as one JSON argument and prints its figures as one line of JSON.
 //
-//	go mod init peer && go get k8s.io/client-go@v0.36.1 && go mod tidy && go build
+//	go mod init peer && go get k8s.io/client-go@v0.36.4 && go mod tidy && go build
 package main
 
 import (
