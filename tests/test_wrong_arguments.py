@@ -114,7 +114,9 @@ def test_note_names_only_the_argument_of_the_wrong_type():
     """
     with pytest.raises(TypeError, match="not JSON serializable") as raised:
         testing.FakeListerWatcher(PODS).create("a", timedelta(1), namespace="shop")
-    assert raised.value.__notes__ == ["spec must be a JSON value, not timedelta"]
+    # Since Python 3.14, the json module adds notes of its own.
+    ours = [note for note in raised.value.__notes__ if not note.startswith("when serializing")]
+    assert ours == ["spec must be a JSON value, not timedelta"]
 
 
 def test_labels_of_a_fake_object_may_be_pairs():
