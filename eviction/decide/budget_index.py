@@ -17,13 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction.decide.arguments import require_member, require_pods
+from eviction.decide.arguments import noting_wrong_type, require_member, require_pods
 from eviction.decide.budget import MIN_GAP, V1, Budget, BudgetKey, Matches, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import EvictionThrottle
-from informer.core.arguments import noting_wrong_type
 
 if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics
