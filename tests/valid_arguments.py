@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, chdir, closing
 from datetime import UTC, datetime
 from tempfile import TemporaryDirectory
 from unittest import mock
+from urllib.parse import urlsplit
 
 from prometheus_client import CollectorRegistry
 
@@ -56,6 +57,16 @@ async def _nothing(*_):
     pass
 
 
+async def _operate(manager):
+    async with manager:
+        manager.singleton(_nothing, name="single")
+        await manager.run()
+
+
+async def _empty_list(_):
+    return {"metadata": {"resourceVersion": "1"}, "items": []}
+
+
 def _plain_values():
     return {
         **dict.fromkeys(("name", "node", "plural", "group", "uid", "value", "expected", "message", "field"), "a"),
@@ -91,6 +102,7 @@ def _plain_values():
         "match_labels": {"a": "b"},
         "data": b"",
         "verb": "list",
+        "operate": _operate,
     }
 
 
@@ -161,6 +173,34 @@ def _source():
     source = testing.FakeListerWatcher(PODS)
     source.create("a")
     return source
+
+
+def _deployment(world, server):
+    deployment = testing.FakeDeployment(server)
+    # `stop` raises the exception of a crashed replica again, which the call under test has already reported.
+    world.push_async_callback(lambda: asyncio.gather(deployment.stop(), return_exceptions=True))
+    return deployment
+
+
+async def _exchange(world, server):
+    """Return the exchange of a request that a fault holds open until the world is exited."""
+    exchanges = asyncio.Queue()
+
+    async def hold(exchange, _proceed):
+        exchanges.put_nowait(exchange)
+        await asyncio.Event().wait()
+
+    server.faults.add(testing.Match(), hold)
+    address = urlsplit(server.url)
+    _, writer = await asyncio.open_connection(address.hostname, address.port)
+    world.callback(writer.close)
+    writer.write(b"GET /api/v1/pods HTTP/1.1\r\nHost: fake\r\n\r\n")
+    return await exchanges.get()
+
+
+async def _started_exchange(exchange):
+    await exchange.start()
+    return exchange
 
 
 def _throttle():
@@ -235,5 +275,10 @@ BUILDERS = {
     "blocking_shared": _blocking_shared,
     "blocking_registration": _blocking_registration,
     "coro": lambda world: world.enter_context(closing(_nothing())),
+    "list_watch": lambda: informer.ListWatch(PODS, _empty_list, _nothing),
+    "deployment": _deployment,
+    "exchange": _exchange,
+    "started_exchange": _started_exchange,
+    "fault_rule": lambda server: server.faults.add(testing.Match(), testing.faults.Pass()),
     "virtual_clock": lambda: testing.VirtualClock(),
 }

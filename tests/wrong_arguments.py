@@ -11,6 +11,7 @@ import informer
 from informer import blocking, conditions, controller, testing
 from informer.resources import SECRETS
 from informer.testing import faults
+from informer.testing.apiserver import api_errors
 from tests.valid_arguments import World
 
 WRONG = {"dict": {"zz": "zz"}, "str": "zz", "None": None, "timedelta": timedelta(seconds=5)}
@@ -58,13 +59,18 @@ METHODS = {
     "singleton": "watches",
     "api_source": "list selects watch",
     "degraded_source": "list selects watch",
+    "list_watch": "list watch",
     "blocking_factory": "informer remove_informer stop wait_for_sync",
     "blocking_shared": "add_handler add_index add_namespace reconnect remove_namespace selects wait_for_sync wait_for_version wait_until",
     "blocking_registration": "wait_for_sync",
     "testing.eviction": "FakeEvictions budget",
-    "server": "add_resource add_subresource allow compact create delete end_watches expire_watches forbid get kubeconfig"
-    " lists objects open_watches patch put_raw remove_resource restore role send_to_watches update wait_until watches",
-    "server.faults": "add",
+    "server": "add_resource add_subresource allow api_client compact create delete end_watches expire_watches forbid get"
+    " kubeconfig lists objects open_watches patch put_raw remove_resource restore role send_to_watches update"
+    " wait_until watches",
+    "server.faults": "add remove",
+    "deployment": "outage start",
+    "exchange": "answer answer_json refuse start",
+    "started_exchange": "write",  # `finish` never fails, because it treats any unknown value as `End.STALL`
     "source": "bookmark count create delete drop_watches fail_lists fail_watches list update watch",
     "evictions": "deny overload",
     "virtual_clock": "shift",
@@ -111,8 +117,12 @@ OWN_ARGUMENTS = {
     "eviction.DrainError": {"result": eviction.DrainResult({})},
     **{
         f"{source}.watch": {"options": informer.WatchOptions(resource_version="1")}
-        for source in ("source", "api_source", "degraded_source")
+        for source in ("source", "api_source", "degraded_source", "list_watch")
     },
+    "exchange.answer": {"status": 200},
+    "exchange.answer_json": {"status": 200, "body": b"{}"},
+    "exchange.refuse": {"error": api_errors.bad_request("no")},
+    "deployment.start": {"resources": []},
 }
 # These read some arguments only if there is a request, a watch or an informer, which building the named value provides.
 PREREQUISITES = {
@@ -178,6 +188,8 @@ async def error_of(target, replaced):
 
 
 async def _valid_value(target, name, world):
+    if target == "server.faults.remove":
+        return await world.get("fault_rule")
     return await world.get("blocking_shared" if name == "informer" and is_blocking(target) else name)
 
 
@@ -209,7 +221,7 @@ async def _call(target, replaced, world):
                 await result
             elif isinstance(result, blocking.Connection | testing.VirtualTimeLoop):
                 await asyncio.to_thread(result.close)
-            elif target.startswith("informer.connect") or target.endswith(".watch"):
+            elif target.startswith("informer.connect") or target.endswith((".watch", ".api_client")):
                 async with result:
                     pass
     except Exception as error:
