@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from eviction.decide.arguments import require_key, require_member
+from eviction.decide.arguments import noting_wrong_type, require_key, require_member
 from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -77,9 +77,9 @@ class EvictionMetrics:
 
     def attempted(self, result: str, seconds: float) -> None:
         """Record one eviction request: its `Outcome` or `RefusalKind`, and its duration in seconds."""
-        require_member("seconds", seconds, "__float__", "a number")
         self._attempts.labels(str(result)).inc()
-        self._seconds.observe(seconds)
+        with noting_wrong_type("seconds", seconds, int | float, "a number"):
+            self._seconds.observe(seconds)
 
     def throttled(self, reason: str) -> None:
         """Record one pass in which the throttle made a node wait, with the `Denied.reason`."""

@@ -2,6 +2,7 @@
 
 import re
 from datetime import UTC, datetime, timedelta
+from functools import total_ordering
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -250,3 +251,22 @@ async def test_dict_as_a_finalizer_name_raises_value_error():
     without a domain prefix.
     """
     assert isinstance(await error_of("controller.finalizer", {"name": {}}), ValueError)
+
+
+@total_ordering
+class Limit:
+    """A setting that can be compared with a number, but has no `__float__`."""
+
+    def __lt__(self, number):
+        return number > 100
+
+
+async def test_limit_that_can_only_be_compared_is_accepted():
+    """When `max_backlog` is an object that can be compared with numbers but not converted to a float, the informer
+    should accept it and deliver events.
+    """
+    source, added = testing.FakeListerWatcher(PODS), []
+    source.create("a")
+    async with SharedInformer(source, options=InformerOptions(max_backlog=Limit())) as pods:
+        await pods.add_handler(on_add=added.append).wait_for_sync()
+    assert [pod.metadata.name for pod in added] == ["a"]

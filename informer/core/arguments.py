@@ -6,8 +6,9 @@ shows an object, because it may be a Secret that was passed by mistake.
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from types import UnionType
 from typing import Any
@@ -85,13 +86,27 @@ def require_hashable(name: str, value: object, expected: str = "a string") -> No
 
 def require_number(name: str, value: object, *, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument is a number, or is None and `optional`."""
-    if value is not None or not optional:
-        require_member(name, value, "__float__", "a number")
+    if value is None and optional:
+        return
+    if not _is_number(value):
+        raise wrong_type(name, value, "a number")
 
 
 def require_seconds(name: str, value: object, *, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument is a number of seconds, or is None and `optional`."""
+    if (value is None and optional) or _is_number(value):
+        return
     if isinstance(value, timedelta):
         raise TypeError(f"{name} must be a number of seconds, not a timedelta; pass its total_seconds()")
-    if value is not None or not optional:
-        require_member(name, value, "__float__", "a number of seconds")
+    raise wrong_type(name, value, "a number of seconds")
+
+
+def _is_number(value: Any) -> bool:
+    """Return whether a value can be converted to a float or compared with a number, which is all that some callers do."""
+    if hasattr(value, "__float__"):
+        return True
+    for compare in (operator.lt, operator.le, operator.gt, operator.ge):
+        with suppress(TypeError):
+            compare(value, 0)
+            return True
+    return False
