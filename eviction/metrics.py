@@ -57,7 +57,7 @@ class EvictionMetrics:
         )
         self._throttled = Counter(
             "eviction_throttled",
-            "How often this process chose to wait instead of sending a node's evictions, for example to back off after a rejection. It counts once per node and try, not per pod.",
+            "The number of times that this process postponed evicting a node's pods, for example to back off after a rejected eviction.",
             ["reason"],
             registry=registry,
         )
@@ -134,7 +134,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "Above 0 while rejected evictions are waiting to be retried. A drain counts 1 for each blocking PodDisruptionBudget and for each pod that something else blocks. evict_node counts 1 for each blocked node.",
+            "The number of PodDisruptionBudgets, pods or nodes for which rejected evictions are waiting to be retried.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

@@ -1,4 +1,4 @@
-"""Maps the names in `--check KIND:FIELD` to checks. `scan --error` uses the same names to propose a check."""
+"""Maps the names in `--check TYPE:FIELD` to checks. `scan --error` uses the same names to propose a check."""
 
 from __future__ import annotations
 

@@ -21,6 +21,13 @@ EPILOG: Final = """examples:
   %(prog)s node-1 node-2 --ignore-daemonsets --timeout=10m
   %(prog)s -l pool=old --ignore-daemonsets --dry-run=server
 
+dry runs:
+  Both modes send dry-run evictions to the API server.
+  --dry-run=client  fails if you must intervene, for example because a pod
+                    requires --force. A plain --dry-run means this mode.
+  --dry-run=server  also fails if a PodDisruptionBudget would block an eviction
+                    even with all of its pods ready.
+
 exit codes:
   0    every node was drained, or passed the dry run
   1    a node was not drained, failed the dry run, or does not exist
@@ -50,8 +57,8 @@ def add_options(drain: argparse.ArgumentParser) -> None:
         "nodes",
         nargs="*",
         metavar="NODE",
-        help="the nodes to drain. If pods on several nodes share a PodDisruptionBudget, the node that is named "
-        "first goes first",
+        help="the nodes to drain. Pods that share a PodDisruptionBudget are evicted in the order in which you list "
+        "their nodes",
     )
     _add_kubectl_options(drain.add_argument_group("options that kubectl drain also has"))
     _add_other_options(drain.add_argument_group("additional options"))
@@ -107,10 +114,8 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--dry-run",
-        "change nothing, and print which pods would be evicted or blocked. --dry-run and --dry-run=client exit with 1 "
-        "if you must intervene, for example because a pod requires --force. --dry-run=server also exits with 1 if a "
-        "PodDisruptionBudget would block an eviction even with all of its pods ready. All three send dry-run requests "
-        "to the API server",
+        "change nothing, and print which pods would be evicted and what would block the drain. Also accepts =client "
+        "or =server; see 'dry runs' below",
         default="",
         values=_DRY_RUNS,
     )
@@ -144,8 +149,9 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--strict",
-        "fail instead of warning if something may remain on the node: an attached volume, a pod that tolerates the "
-        "cordon and was recreated there, or an evicted pod whose kubelet has not confirmed that it has stopped",
+        "fail, instead of only warning, if the node may not be empty after the drain. This happens if a volume is "
+        "still attached, a replacement pod was scheduled onto the node, or the kubelet has not confirmed that a pod "
+        "stopped",
     )
     add(
         "--parallel",
@@ -157,7 +163,7 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--keep-one-ready",
-        "delay the eviction of a workload's last ready pod while a replacement for an evicted replica is starting",
+        "avoid downtime: do not evict a workload's last ready pod while its replacement pods are still starting",
         default=True,
     )
     _switch(
@@ -171,8 +177,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_selector,
         default="",
         metavar="LABELS",
-        help="evict the pods that match this label selector only after the node's other pods are gone; they do not "
-        "wait for system-critical pods",
+        help="evict the pods that match this label selector last, such as a log collector. They stay until the node's "
+        "other non-critical pods are gone",
     )
     _switch(
         group,

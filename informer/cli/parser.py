@@ -88,9 +88,9 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "--error",
         metavar="TEXT",
         help="find the objects that a Go, Java or Rust controller fails to decode. TEXT is the error from its log, "
-        "such as 'json: cannot unmarshal string into ...', or - to read the log from standard input. Without RESOURCE, "
-        "the kind that the error names is searched, or all custom resources if it names none. Without -n, all "
-        "namespaces are searched",
+        "such as 'json: cannot unmarshal string into ...', or - to read the log from standard input. By default, this "
+        "searches all namespaces for the kind named in the error. If the error names no kind, it searches all custom "
+        "resources",
     )
     scan.add_argument(
         "--model",
@@ -102,14 +102,14 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "--output",
         choices=("table", "json", "yaml"),
         default="table",
-        help="output format (default: %(default)s)",
+        help="the output format: table, json or yaml (default: %(default)s)",
     )
     scan.add_argument(
         "--print-rules",
         action="store_true",
-        help="do not scan, but print a ValidatingAdmissionPolicy that makes the API server reject writes that fail a "
-        "--check. A patch that adds such rules to the CRD is printed as an alternative. You apply either one yourself. "
-        "The rules cover all objects of the resource, regardless of -n and the selectors",
+        help="instead of scanning, print the --check options as CEL rules, so that the API server can reject invalid "
+        "values. The output has a ValidatingAdmissionPolicy and a CRD patch; apply one of them. The rules ignore -n "
+        "and the selectors",
     )
     watch = commands.add_parser(
         "watch",
@@ -152,17 +152,17 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         action="append",
         type=lambda text: [text],  # `_Allow` appends to this list, and `parse` turns it into a check.
         default=[],
-        metavar="KIND:FIELD",
-        help=f"validate a field. KIND is the type of check: {', '.join(KINDS)}. For enum, list the values with "
-        "--allow. FIELD is a path such as "
-        "spec.nodeDrainTimeout or spec.groups[*].tenant. Can be repeated",
+        metavar="TYPE:FIELD",
+        help="report the objects whose FIELD is not a valid TYPE, as in duration:spec.timeout or "
+        f"integer:spec.ports[*].port. Can be repeated. The types are: {', '.join(KINDS)}. For enum, list the values "
+        "with --allow. required reports a missing field, and absent reports a field that is present",
     )
     command.add_argument(
         "--allow",
         action=_Allow,
         metavar="WORDS",
-        help="comma-separated strings that the preceding --check accepts as valid: all the values of an enum, or "
-        "exceptions to another type, such as the word Never in a duration field",
+        help="comma-separated values that the preceding --check accepts. For example, --check duration:spec.ttl "
+        "--allow Never accepts any duration and the word Never. For an enum check, list all valid values",
     )
     schemas = command.add_mutually_exclusive_group()
     schemas.add_argument(

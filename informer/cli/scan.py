@@ -106,7 +106,7 @@ def _checked_by(options: argparse.Namespace) -> str:
 def _notes(report: ScanReport, unseen: UnseenPaths, scope: ScanScope, *, checked: bool) -> Sequence[str]:
     notes = []
     if not checked:
-        notes.append("the objects were only checked for being valid JSON; add --check KIND:FIELD or --crd-schema")
+        notes.append("the objects were only checked for being valid JSON; add --check TYPE:FIELD or --crd-schema")
     elif report.checked:
         notes += [f"no object has a field {path}; if that is a surprise, check its spelling" for path in unseen.paths()]
     unjudged = scope.by_schema.unjudged if scope.by_schema else ()

@@ -79,11 +79,11 @@ _GAUGES: Mapping[str, tuple[str, Callable[[Observed, Health], float]]] = {
         lambda _, health: float(health.synced),
     ),
     "informer_live": (
-        "1 while the informer's health is live, which means that it has synced and is watching without errors, and otherwise 0.",
+        "1 while the informer has synced and is watching without errors, and otherwise 0.",
         lambda _, health: float(health.state == "live"),
     ),
     "informer_installed": (
-        "Normally 1. It is 0 while the CRD is missing, for an informer that is configured to tolerate that.",
+        "0 while an informer created with optional=True is waiting for its CRD to be installed, and otherwise 1.",
         lambda _, health: float(health.installed),
     ),
 }
@@ -93,7 +93,7 @@ _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "informer_events": ("Changes that were applied to the cache.", ("type",)),
     "informer_decode_failures": ("How often an invalid object was received, including repeats of the same object.", ()),
     "informer_merged_changes": (
-        "Intermediate states of objects that an event handler never saw, because it was more than max_backlog changes behind.",
+        "Changes that a slow event handler skipped. When its queue is too long, a handler receives only the latest state of each object.",
         (),
     ),
 }
