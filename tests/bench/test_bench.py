@@ -46,7 +46,7 @@ def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Serve
     """When a benchmark case (a `Row`) that needs only Python runs with 30 objects, it should report CPU time per listed
     object and per watch event.
 
-    Without the process of its own that `bench` gives it, which the figures need and the test does not.
+    The benchmark runs in the test's process. Only accurate measurements need a separate process.
     """
     worker.main(
         {

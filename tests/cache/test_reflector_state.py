@@ -465,14 +465,14 @@ def test_silent_watches_cause_a_version_check(
     """When a server that used to send bookmarks sends nothing for five minutes, on one watch or across several,
     `ReflectorState` should query the server's resource version, to detect an etcd restore.
 
-    Whether the server ended them or a proxy broke them; but then the third leads to a LIST, which tells more.
+    This holds whether the watches end normally or a proxy breaks them.
     """
     state = synced()
     if bookmarks_before:
         state.on_bookmark("41")
     for lived, late in watches:
         last = watched(state, lived, late=late, error=error)
-        if last is Phase.LIST:
+        if last is Phase.LIST:  # three broken watches cause a LIST, which would make the version check unnecessary
             state.on_error(Phase.LIST, UNAVAILABLE, 0)
     assert last is after
     state.on_version("41", 0)

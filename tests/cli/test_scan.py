@@ -144,9 +144,8 @@ async def test_empty_namespace_gets_a_note_if_it_may_be_wrong(
 ) -> None:
     """When `scan` or `watch` finds no objects in a namespace that came from the kubeconfig context or is not known to
     exist, it should print a note that the namespace may be wrong.
-
-    namespaces: the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     """
+    # `namespaces` is the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     kind = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
     if namespaces is not None:
         server.add_resource(kind)

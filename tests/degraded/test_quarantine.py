@@ -108,11 +108,7 @@ async def test_dates_are_aware_and_injectable():
     quarantine = claimed(now=lambda: next(moments))
     entry = quarantine.record(bad("a"), [PROBLEM])
     later = quarantine.seen_again(entry)
-    assert (later.first_seen, later.last_seen, later.times_seen) == (
-        entry.first_seen,
-        entry.first_seen + (later.last_seen - entry.first_seen),
-        2,
-    )
+    assert (later.first_seen, later.times_seen) == (entry.first_seen, 2)
     assert later.last_seen > entry.last_seen
     assert Quarantine()._now().tzinfo is UTC
 
@@ -412,12 +408,13 @@ async def test_recovery_is_logged_once(caplog):
 
 async def test_deletion_is_not_logged_as_a_recovery(caplog):
     """When a quarantined object is deleted, it should log that it is gone, and stop its reminders."""
-    source = DegradedListerWatcher(Scripted([bad("b")], []), checks=[checks.duration("spec.drainTimeout")])
+    source = DegradedListerWatcher(Scripted([bad("b")], [], []), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
     await source.list(ListOptions())
     (line,) = lines(caplog, logging.WARNING)
     assert line == "Widget team-a/b is gone: deleted or left the selection"
     await asyncio.sleep(1000)
+    await source.list(ListOptions())  # would log a reminder that is due
     assert len(lines(caplog)) == 1
 
 

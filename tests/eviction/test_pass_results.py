@@ -231,6 +231,7 @@ def test_floor_and_ceiling_never_delay_a_deadline(
     else:
         with results.collect("a") as report:
             report(wanted if deadline is None else deadline.clamp(wanted))
+    assert results.requeue == expected
     results.add("z", Requeue.after(1000))
     if expected != Requeue.DONE:
         assert (results.requeue, results.source) == (expected, "a")

@@ -160,6 +160,7 @@ async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiSer
         (request,) = server.lists(WIDGETS)
         assert request.path == "/apis/example.test/v1/namespaces/team-a/widgets"
         assert request.query["labelSelector"] == "app=web"
+        assert request.query["fieldSelector"] == "metadata.name=a"
 
 
 @pytest.mark.parametrize(

@@ -139,6 +139,8 @@ async def test_lists_of_custom_resources_are_atomic(http: Http):
     """When a list of a custom resource is applied, it should replace the whole list."""
     await apply(http, widget("a", ports=[{"name": "a"}, {"name": "b"}]))
     assert (await apply(http, widget("a", ports=[{"name": "c"}])))[1]["spec"] == {"ports": [{"name": "c"}]}
+    _, forced = await apply(http, widget("a", ports=[{"name": "d"}]), manager="other", force="true")
+    assert forced["spec"] == {"ports": [{"name": "d"}]}
 
 
 async def test_apply_accepts_yaml(http: Http):
@@ -219,3 +221,6 @@ async def test_list_in_nested_metadata_is_replaced(http: Http):
     for finalizers in (["a", "b"], ["a"]):
         template = {"metadata": {"finalizers": finalizers}}
         assert (await apply(http, widget("a", template=template)))[1]["spec"] == {"template": template}
+    template = {"metadata": {"finalizers": ["c"]}}
+    _, forced = await apply(http, widget("a", template=template), manager="other", force="true")
+    assert forced["spec"] == {"template": template}

@@ -63,12 +63,13 @@ async def test_metadata_only_requests_omit_other_fields(server: FakeApiServer, h
 
 async def test_fields_of_custom_resources_are_sorted(server: FakeApiServer, http: Http):
     """When a custom resource is returned, its fields should be in alphabetical order."""
-    server.create(WIDGETS, {"spec": {"b": [{"d": 1, "c": 2}], "a": "<&>"}, **widget("a")} | {"zeta": 1, "alpha": 1.0})
+    server.create(WIDGETS, widget("a", b=[{"d": 1, "c": 2}], a="x") | {"zeta": 1, "alpha": 1.0})
     async with http.session.get(PATH) as answer:
         text = await answer.text()
     assert text.startswith(
         '{"apiVersion":"example.test/v1","items":[{"alpha":1,"apiVersion":"example.test/v1","kind":"Widget"'
     )
+    assert '"spec":{"a":"x","b":[{"c":2,"d":1}]}' in text
     assert text.endswith('"kind":"WidgetList","metadata":{"continue":"","resourceVersion":"2"}}\n')
 
 

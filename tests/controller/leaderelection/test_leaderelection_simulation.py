@@ -46,6 +46,6 @@ def test_random_faults_never_produce_two_leaders(part: int) -> None:
             play(rates, troubles, seed=seed)
         except BaseException as error:
             error.add_note(
-                f"To play it again (from tests.controller.election import Trouble, play):\n\nplay({rates}, {troubles}, seed={seed})"
+                f"To play it again (from tests.controller.leaderelection.election import Trouble, play):\n\nplay({rates}, {troubles}, seed={seed})"
             )
             raise

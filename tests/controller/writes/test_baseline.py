@@ -215,6 +215,7 @@ async def test_skipped_write_can_be_set_back(server):
         await context.patch({"spec": site.spec})
 
     assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+    assert [json.loads(one.body)["spec"]["size"] for one in server.requests if one.verb == "patch"] == [INITIAL["size"]]
 
 
 async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
@@ -433,6 +434,10 @@ async def test_cancelled_spec_patch_can_be_set_back(server):
         await context.patch({"spec": site.spec})
 
     assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+    assert [json.loads(one.body)["spec"]["size"] for one in server.requests if one.verb == "patch"] == [
+        2,
+        INITIAL["size"],
+    ]
 
 
 async def test_gathered_spec_patches_keep_both_changes(server):

@@ -306,6 +306,7 @@ async def test_lossy_evictions_require_their_flags(
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
     await failing_drain(api, "n0", force=True)
+    await failing_drain(api, "n0", delete_emptydir_data=True)
     assert server.evicted == []
     await drain(api, "n0", force=True, delete_emptydir_data=True, grace_period=given)
     options = [json.loads(one.body)["deleteOptions"] for one in server.requests if EVICTION(one)]
@@ -633,7 +634,7 @@ async def test_large_drain_bounds_watches_and_connections(server: Simulation, ap
 
 
 @pytest.mark.parametrize("after", [0.5, 2.5, 4.5, 8.5, 12])
-async def test_cancelled(server: Simulation, api: Any, after: float) -> None:
+async def test_cancelled_drain_leaves_nothing_running(server: Simulation, api: Any, after: float) -> None:
     """When `drain` is cancelled at any stage, it should send no further request and leave no task or watch running."""
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -643,7 +644,9 @@ async def test_cancelled(server: Simulation, api: Any, after: float) -> None:
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(drain(api, nodes), after + 0.01)
     running = {getattr(task.get_coro(), "__qualname__", "") for task in asyncio.all_tasks()}
-    assert {name for name in running if not name.startswith("RequestHandler")} == {"test_cancelled"}
+    assert {name for name in running if not name.startswith("RequestHandler")} == {
+        "test_cancelled_drain_leaves_nothing_running"
+    }
     sent = len(server.requests)
     await asyncio.sleep(700)
     assert (len(server.requests), server.open_watches()) == (sent, 0)
