@@ -164,8 +164,8 @@ def test_condition_returns_its_verdict_or_raises_on_failure(case) -> None:
     [(1, None, False), (2, None, True), (2, 1, False), (1, 2, True), (None, None, True), ("1a2b", None, True)],
 )
 def test_observed_generation_of_the_condition_takes_precedence(of_status, of_condition, expected) -> None:
-    """When a status condition has its own `observedGeneration`, that value should be used instead of
-    `status.observedGeneration`, as in kubectl.
+    """When a status condition has its own `observedGeneration`, `has_condition` should use that value instead of
+    `status.observedGeneration` to decide whether the condition is up to date, as kubectl does.
     """
     ready = condition("Ready") | ({"observedGeneration": of_condition} if of_condition else {})
     widget = made("Widget", {}, {"observedGeneration": of_status, "conditions": [ready]})
@@ -203,7 +203,9 @@ def test_unusable_generation_falls_back_to_that_of_the_status(ignored, of_status
 
 
 def test_failed_pod_error_names_the_container_and_exit_code() -> None:
-    """When a pod has failed, the error should name the container and its exit code."""
+    """When `pod_succeeded` is called on a failed pod, it should raise a WaitError that names the terminated container
+    and its exit code.
+    """
     killed = [{"name": "main", "state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}]
     with pytest.raises(WaitError, match=r"container main exited with 137 \(OOMKilled\)"):
         pod_succeeded(pod({"phase": "Failed", "containerStatuses": killed}))

@@ -38,8 +38,8 @@ async def test_example_quarantines_pools_and_logs_the_documented_line(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    """When one NodePool is invalid and another is listed by name as known to be bad, the README's example should
-    quarantine both (hide them from the lister) and log the line that the README shows.
+    """When the README's example meets an invalid NodePool, it should hide that NodePool from the lister and log the
+    line that the README shows. It should also hide a second NodePool, whose name it passes to `checks.known_bad`.
     """
     async with FakeApiServer([NODEPOOLS]) as server:
         monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))

@@ -144,9 +144,10 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
         (lambda value: Metadata(labels=value), "is not iterable"),
     ],
 )
-async def test_note_on_an_argument_stays_out_of_the_quarantine_reason(parse, reason):
+async def test_invalid_object_is_reported_without_the_wrong_argument_hint(parse, reason):
     """When a user's `decode` callback fails on a call such as `Duration.parse(None)`, the object should be reported as
-    invalid with the original error text. The "must be ..." hint that is added for programmers should be left out.
+    invalid with only the original error text. The library adds an "<argument> must be <type>" hint to such exceptions,
+    but the report should omit it.
     """
     source = testing.FakeListerWatcher(PODS)
     source.create("a")
@@ -230,9 +231,9 @@ def test_informer_accepts_a_partial_double_of_its_options():
     assert SharedInformer(testing.FakeListerWatcher(PODS), options=SimpleNamespace(name="a")).name == "pods.v1 (a)"
 
 
-async def test_withheld_accepts_an_unhashable_namespace_with_a_single_cache():
-    """When `lister.withheld`, which lists the invalid objects hidden from the cache, is given a list as `namespace` on
-    a cluster-wide informer, it should return [] instead of raising.
+async def test_cluster_wide_lister_withheld_tolerates_a_list_as_namespace():
+    """When `lister.withheld` is given a list instead of a string as `namespace` on a cluster-wide informer, it should
+    not raise. The method returns the objects quarantined as invalid, and here there are none.
     """
     async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
         await pods.wait_for_sync()

@@ -42,9 +42,11 @@ def server() -> Iterator[runs.Server]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("row", IN_PYTHON.values(), ids=IN_PYTHON)
-def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Server, capsys: pytest.CaptureFixture[str]):
-    """When a benchmark case (a `Row`) that needs only Python runs with 30 objects, it should report CPU time per listed
-    object and per watch event.
+def test_every_python_only_benchmark_reports_cpu_time(
+    row: Row, server: runs.Server, capsys: pytest.CaptureFixture[str]
+):
+    """When a benchmark that needs only Python runs with 30 objects, it should report the CPU time per listed object and
+    per watch event.
 
     The benchmark runs in the test's process. Only accurate measurements need a separate process.
     """
@@ -152,11 +154,11 @@ def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
 
 
 @pytest.mark.parametrize("what", ["reads", "quarantined", "evictions", "controller"])
-def test_every_measured_call_has_a_figure(
+def test_microbenchmarks_print_a_number_for_each_operation(
     what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ):
-    """When a microbenchmark of cache reads, quarantine, evictions or controllers runs, it should print a number for
-    each operation.
+    """When a microbenchmark runs, it should print a number for each operation that it measures. The microbenchmarks
+    cover cache reads, the handling of invalid objects, evictions and controllers.
     """
     monkeypatch.setattr(reads, "per_call", partial(reads.per_call, seconds=0.0))
     log = logging.getLogger("informer")  # which a row changes, whose process usually ends with it
@@ -263,7 +265,7 @@ def result(row: str) -> dict[str, Any]:
     return {"row": row, "objects": costs, "500": events, "2000": events}
 
 
-def test_report_has_a_line_for_every_row():
+def test_report_lists_every_benchmark_including_skipped_ones():
     """When the benchmark report is rendered, its tables should have a line for every case, including cases that could
     not run.
     """
@@ -294,7 +296,7 @@ def test_a_missing_figure_is_marked():
     assert lines[-1] == "One run with 5 objects; kube-informer 1.0, Python 3.11, 2026-01-01."
 
 
-def test_the_page_shows_what_was_measured():
+def test_performance_docs_match_the_stored_benchmark_results():
     """When the performance tables and charts are regenerated from the stored benchmark results, they should equal the
     committed files.
     """

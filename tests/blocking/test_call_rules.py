@@ -136,15 +136,15 @@ def outcome_of_a_stop_during(method, factory, call, hold):
 
 
 @pytest.mark.parametrize("method", [method for method in WAITS if method != "SharedInformer.remove_namespace"])
-def test_wait_names_the_stop_that_ended_it(factory, call, hold, method):
-    """When the factory is stopped while a method such as `wait_for_sync` blocks, the method should raise an error that
-    says that the factory was stopped.
+def test_waiting_method_raises_when_the_factory_is_stopped(factory, call, hold, method):
+    """When an informer's factory is stopped while a method such as `relist` or `wait_until` is blocked, that method
+    should raise InformerError with "the factory was stopped during the wait".
     """
     with pytest.raises(InformerError, match=r"^the factory was stopped during the wait: "):
         outcome_of_a_stop_during(method, factory, call, hold).result()
 
 
-def test_remove_namespace_finishes_or_names_the_stop(factory, call, hold):
+def test_remove_namespace_succeeds_or_says_that_the_factory_was_stopped(factory, call, hold):
     """When the factory is stopped during `remove_namespace`, the call should either succeed or raise an error that says
     that the factory was stopped.
     """
@@ -173,8 +173,8 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
 
 @pytest.mark.parametrize("method", CALLS)
 def test_methods_report_a_stopped_factory(factory, call, method):
-    """When a method is called after `factory.stop()`, it should raise "the factory was stopped". Cleanup methods and
-    `stopped()` should return None instead.
+    """When an informer or factory method such as `relist` is called after `factory.stop()`, it should raise "the
+    factory was stopped". `remove_informer` and `stopped` should return None instead.
     """
     factory.stop()
     if method in NEED_A_RUNNING_FACTORY:
@@ -209,9 +209,10 @@ def test_methods_can_be_called_from_a_handler(server, factory, pods, call, metho
 
 
 @pytest.mark.parametrize("method", [method for method in CALLS if method != "InformerFactory.quarantined"])
-def test_methods_reject_a_call_from_the_loop(pods, call, method, caplog):
-    """When an index function, which runs on the informer's event loop, calls a blocking method, the call should fail
-    with an explanation and leave the informer unchanged.
+def test_blocking_call_from_an_index_function_is_rejected(pods, call, method, caplog):
+    """When an index function calls a blocking method such as `informer.relist()`, the call should fail with an
+    explanation and leave the informer unchanged. Index functions run on the informer's event loop, which must not
+    block.
     """
     pods.add_index("wrong", lambda _: call(method))
     assert "cannot be used from its own thread" in caplog.text
@@ -220,9 +221,9 @@ def test_methods_reject_a_call_from_the_loop(pods, call, method, caplog):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["connection", "official"])
-def test_methods_report_a_fork_in_the_child(kubeconfig, kind):
-    """When a forked child calls methods of an inherited informer or factory, they should report the fork, and the
-    parent's informer should keep working.
+def test_inherited_informer_raises_in_a_forked_child(kubeconfig, kind):
+    """When a forked child calls a method such as `relist` on an inherited informer, the call should raise InformerError
+    with the advice "start a factory in each child". The parent's informer should keep working.
     """
     if kind == "official":
         pytest.importorskip("kubernetes")

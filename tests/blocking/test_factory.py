@@ -22,8 +22,8 @@ class Pod:
 
 
 def test_same_selection_returns_the_same_informer(factory, pods):
-    """When `factory.informer(PODS)` is called twice, it should return the same informer. The readiness probe helper,
-    `readiness()`, should report that informer as synced.
+    """When `factory.informer(PODS)` is called a second time, it should return the existing, synced informer instead of
+    creating another.
     """
     assert factory.informer(PODS) is pods
     assert factory.informers == [pods]
@@ -47,8 +47,8 @@ def test_arguments_are_forwarded(factory, monkeypatch):
 
 
 def test_invalid_object_is_quarantined_and_the_rest_are_cached(server, client):
-    """When one pod fails a check, it should be quarantined, while the other pods are cached as model instances and
-    counted in the `informer_objects` metric.
+    """When an informer validates `spec.timeout` as a duration and one pod has "5" there, reading that pod should raise
+    QuarantinedError. The valid pods should still be cached and counted in the `informer_objects` metric.
     """
     server.create(PODS, pod("bad", timeout="5"))
     registry, quarantined = CollectorRegistry(), Calls()
@@ -77,7 +77,7 @@ def test_forbidden_list_raises_instead_of_reading_as_empty(server, factory):
 
 
 @pytest.mark.parametrize("of_factory", [True, False])
-def test_wait_for_sync_names_the_stop_that_ended_it(server, factory, monkeypatch, of_factory):
+def test_wait_for_sync_raises_when_the_factory_is_stopped(server, factory, monkeypatch, of_factory):
     """When the factory is stopped during `wait_for_sync`, the SyncError should say that the factory was stopped."""
     waiting, for_sync = threading.Event(), informer.informers.waiting.for_sync
     monkeypatch.setattr("informer.informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))

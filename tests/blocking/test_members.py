@@ -44,8 +44,8 @@ def touch_and_wait(server, pods, numbers):
 
 
 def test_relist_applies_changed_known_bad_keys(factory):
-    """When a pod's namespace/name is added to or removed from the set given to `checks.known_bad`, the pod should be
-    quarantined or restored by the time `relist()` returns.
+    """When a pod's namespace/name is added to the denylist given to `checks.known_bad`, `relist()` should hide that pod
+    from the lister as invalid. Once the entry is removed, `relist()` should bring the pod back.
     """
     keys = set()
     pods = factory.informer(PODS, checks=[checks.known_bad(keys)])
@@ -104,8 +104,8 @@ def test_namespaces_can_be_added_and_removed(server, factory):
 
 
 def test_informer_reports_its_shard(factory, pods):
-    """When an informer is created with `shard=Shard(0, 2)`, its `shard` property should return that, and otherwise
-    None.
+    """When an informer is created with `shard=Shard(0, 2)`, its `shard` property should return that value. For an
+    unsharded informer, the property should be None.
     """
     assert (pods.shard, factory.informer(PODS, shard=Shard(0, 2)).shard) == (None, Shard(0, 2))
 
@@ -359,8 +359,8 @@ def test_mutual_informer_removal_does_not_deadlock(factory, pods, caplog):
 
 
 def test_remove_informer_rejects_a_foreign_argument(client, factory, pods):
-    """When `remove_informer` gets a Resource or another factory's informer, it should raise and leave the informer's
-    handlers in place.
+    """When `remove_informer` is given another factory's informer, it should raise ValueError and leave that informer's
+    handlers in place. Passing a resource such as `PODS` instead of an informer should raise TypeError.
     """
     registration = pods.add_handler(on_add=lambda _: None)
     with pytest.raises(TypeError, match="not Resource"):

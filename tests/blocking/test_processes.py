@@ -96,8 +96,8 @@ threading.Thread(target=work).start()
 
 
 def test_process_exits_despite_a_hanging_handler(arguments):
-    """When a program ends while an event handler hangs, the process should exit without errors. Using the blocking API
-    should not have imported kubernetes_asyncio.
+    """When a program ends while an event handler hangs, the process should exit without errors. The test also checks,
+    separately, that the blocking API does not import kubernetes_asyncio.
     """
     source = """
 began = threading.Event()

@@ -91,7 +91,7 @@ def test_blocking_properties_match_asyncio(member):
     assert signatures(blocking_property.fget, set()) == signatures(twin.fget, set())
 
 
-def test_every_function_has_a_twin():
+def test_signature_comparison_covers_the_whole_blocking_api():
     """When a public function, method or property is added to the blocking API, it should also be listed in this file,
     so that its signature is compared with the asyncio version.
     """
@@ -107,7 +107,7 @@ def test_every_asyncio_member_has_a_twin():
     assert documented("cache") ^ set(MEMBERS) == ASYNCIO_ONLY.keys()
 
 
-def test_the_guide_names_the_exceptions():
+def test_blocking_guide_lists_the_differences_from_asyncio():
     """When a member or parameter exists in only the asyncio or only the blocking API, the blocking guide should list it
     under "Differences from asyncio".
     """

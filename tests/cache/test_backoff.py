@@ -15,12 +15,14 @@ from informer.testing.virtual import run
 
 
 def test_delay_doubles_up_to_30_seconds() -> None:
-    """When failures follow each other, the delays should double from 0.8 s to 30 s."""
+    """When the reflector's requests keep failing, its retry delay should start at 0.8 s and double each time, up to 30
+    s before jitter.
+    """
     backoff = RetryDelays(rng=lambda: 0.0)
     assert [backoff.next() for _ in range(8)] == [0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30.0, 30.0]
 
 
-def test_jitter_adds_up_to_the_whole_delay() -> None:
+def test_jitter_lengthens_each_delay_by_a_random_fraction() -> None:
     """When the random number generator returns 0.75, `RetryDelays` should lengthen each delay by 75 % as jitter."""
     backoff = RetryDelays(rng=lambda: 0.75)
     assert [backoff.next() for _ in range(2)] == [pytest.approx(1.4), pytest.approx(2.8)]
@@ -28,7 +30,9 @@ def test_jitter_adds_up_to_the_whole_delay() -> None:
 
 @given(st.lists(st.floats(0, 1, exclude_max=True), min_size=1, max_size=2000).map(iter), st.data())
 def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[float], data: st.DataObject) -> None:
-    """When any number of requests fail, it should keep each delay within its bounds, without overflowing."""
+    """When up to 1,200 requests fail in a row, the exponential backoff should not overflow. Jitter should keep each
+    retry delay between its nominal value, which is capped at 30 s, and twice that value.
+    """
     backoff = RetryDelays(rng=lambda: next(chances, 0.5))
     for step in range(data.draw(st.sampled_from([1, 5, 50, 1200]))):
         low = min(30.0, 0.8 * 2.0 ** min(step, 10))
@@ -106,8 +110,8 @@ def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | N
     ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
 )
 def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, resets: list[int]) -> None:
-    """When the retry delay has reached 30 s, `RetryDelays` should reset the backoff once watches have been open for
-    longer than that in total, for example four watches of 8 s. Watches that each fail within 10 s should not reset it.
+    """When the retry delay has reached 30 s, four watches that each end normally after 8 s should reset the backoff,
+    because together they outlast that delay. Four watches that each end in an error after 8 s should not.
     """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(2 if resets else 1):
@@ -186,7 +190,9 @@ async def test_concurrent_waiters_are_released_one_by_one() -> None:
     pauses=st.lists(st.one_of(st.just(0.0), st.floats(0, 40)), max_size=30),
 )
 def test_rate_limit_holds_for_any_timing(burst: int, period: float, pauses: list[float]) -> None:
-    """When requests arrive at any times, it should allow at most burst + elapsed/period of them in any interval."""
+    """When requests arrive at random times, the token bucket `Limiter(burst, period)` should allow at most `burst`
+    requests at once, plus one for every `period` seconds.
+    """
 
     async def main() -> None:
         limiter, time = Limiter(burst=burst, period=period), asyncio.get_running_loop().time

@@ -37,7 +37,7 @@ async def delivered(
         yield
 
 
-async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
+async def test_fast_handler_gets_queued_changes_without_yielding_to_the_loop(queue: DeltaQueue[KubeObject]) -> None:
     """When two changes are queued for a fast synchronous handler, the handler should be called for both in a row,
     without other work on the event loop running in between.
     """
@@ -51,7 +51,7 @@ async def test_handler_does_not_yield_within_a_time_slice(queue: DeltaQueue[Kube
         assert order == ["a", "b", "loop", "loop"]
 
 
-async def test_iterator_does_not_yield_within_a_time_slice(queue: DeltaQueue[KubeObject]) -> None:
+async def test_iterator_returns_a_queued_change_without_yielding_to_the_loop(queue: DeltaQueue[KubeObject]) -> None:
     """When a change is already queued, a new `ChangeIterator` (the result of `informer.changes()`) should return it
     without first yielding to the event loop.
     """
@@ -111,7 +111,7 @@ async def test_self_cancellation_does_not_reach_the_next_call(queue: DeltaQueue[
         assert requests == [0, 0]
 
 
-async def test_each_slow_handler_is_logged_on_its_own_schedule(caplog: pytest.LogCaptureFixture) -> None:
+async def test_hanging_handler_is_logged_but_a_merely_slow_one_is_not(caplog: pytest.LogCaptureFixture) -> None:
     """When one handler hangs and another takes 50 s per call, the informer should warn only about the hanging handler,
     because only a call of over a minute counts as stuck.
     """

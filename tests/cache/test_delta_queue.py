@@ -69,7 +69,7 @@ STEPS = st.lists(
 
 
 @given(STEPS, st.integers(1, 4), st.booleans())
-def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sync: bool):
+def test_merged_changes_still_lead_a_handler_to_the_current_state(steps: list, max_backlog: int, before_sync: bool):
     """When a handler falls behind and its `DeltaQueue` merges pending changes of the same object, the handler should
     still receive a consistent sequence of changes that ends at the cache's current state.
     """
@@ -229,9 +229,8 @@ async def test_merged_change_keeps_its_place_in_the_queue():
 
 
 async def test_merging_does_not_delay_has_synced():
-    """When a slow handler's queue overflows and is merged before the handler has received the initial objects,
-    `has_synced` should still become true right after those objects, without waiting for objects that were created
-    later.
+    """When a slow handler's queue overflows during the initial sync, the handler should still count as synced right
+    after the initial objects, without waiting for newer objects. An overflow merges the pending changes of each object.
     """
     bench = Bench()
     await bench.relist(A1, B1)
@@ -245,8 +244,8 @@ async def test_merging_does_not_delay_has_synced():
 
 
 async def test_max_backlog_applies_again_after_a_large_initial_list():
-    """When 100 initial objects have passed through a `DeltaQueue` with `max_backlog=10`, the limit of 10 should apply
-    again, so that later updates of an object are merged instead of piling up.
+    """When a handler's queue with `max_backlog=10` has delivered an initial list of 100 objects, it should merge later
+    updates instead of letting them pile up. A large list raises the limit only temporarily.
     """
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
@@ -340,8 +339,8 @@ async def test_wait_ends_on_a_change_or_on_close():
 
 
 async def test_closing_the_queue_ends_the_iteration():
-    """When the queue behind a `ChangeIterator` is closed, `async for` should end normally. If the informer has crashed,
-    it should raise InformerError instead.
+    """When the queue behind `informer.changes()` is closed, an `async for` over the changes should end normally. If the
+    informer has crashed, the iteration should raise InformerError instead.
     """
     bench = Bench()
     await bench.relist(A1)

@@ -25,7 +25,9 @@ async def caught_up(max_backlog: int) -> Bench:
 
 
 async def test_relist_that_exactly_fills_the_backlog_is_not_merged() -> None:
-    """When a relist brings the backlog to its limit but not above, it should deliver every change."""
+    """When a relist fills a handler's queue exactly to its limit, `max_backlog`, the handler should still receive each
+    update separately. Updates of the same object are merged only above that limit.
+    """
     bench = await caught_up(max_backlog=2)
     bench.cache.apply(good(obj("a", 2)))
     await bench.relist(good(obj("a", 3)))
@@ -34,7 +36,9 @@ async def test_relist_that_exactly_fills_the_backlog_is_not_merged() -> None:
 
 @pytest.mark.parametrize("resync_first", [True, False])
 async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -> None:
-    """When an update and a resync are merged in either order, it should deliver an ordinary update."""
+    """When a handler's queue overflows and merges an update with a resync of the same object, the handler should
+    receive one ordinary update that is not flagged as a resync.
+    """
     bench = await caught_up(max_backlog=1)
     if resync_first:
         await bench.cache.resync()
@@ -44,9 +48,9 @@ async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -
     assert bench.delivered() == [("update", "a 1", "a 2")]
 
 
-async def test_valid_state_that_is_merged_away_counts_as_unseen() -> None:
-    """When an object is created and becomes invalid before a slow handler hears of it, `DeltaQueue` should drop the add
-    and deliver only the notification that the object is quarantined. `saw_valid_state` should then be False.
+async def test_overflow_drops_the_add_of_an_object_that_became_invalid() -> None:
+    """When a new object becomes invalid while its add event waits in a full handler queue, the handler should be told
+    only that the object is invalid. The queue should remember that the handler never saw a valid version.
     """
     bench = await caught_up(max_backlog=1)
     bench.cache.apply(good(obj("b", 2)))

@@ -163,9 +163,9 @@ async def test_outside_cancellation_loses_no_change(informer, caplog, add_handle
     assert pause.calls == NAMES
 
 
-async def test_changes_are_merged_during_a_batch(informer, fake, add_handler):
-    """When a handler's thread is blocked and its queue overflows, the queued changes should be merged. The handler then
-    never sees an object that was deleted meanwhile, and first sees an updated object in a newer state.
+async def test_changes_are_merged_while_a_handler_thread_is_blocked(informer, fake, add_handler):
+    """When a handler's thread is blocked and its queue overflows, the pending changes of each object should be merged.
+    An add followed by a delete should disappear, and an add followed by updates should carry the updated object.
     """
     pause, changes = Pause("n000"), []
     handler = add_handler(informer, on_add=pause, on_change=changes.append)

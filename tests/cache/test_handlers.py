@@ -93,9 +93,9 @@ async def test_callbacks_follow_the_lifecycle_of_an_object(informer: SharedInfor
     assert handler.backlog == 0
 
 
-async def test_functions_are_optional(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler has only `on_add`, it should be called only for adds. The catch-all callback `on_change` should be
-    called for every change, after any specific callback such as `on_delete`.
+async def test_on_add_gets_only_adds_and_on_change_gets_every_change(informer: SharedInformer, fake: FakeListerWatcher):
+    """When one handler registers `on_add` and another registers `on_change`, the first should receive only adds and the
+    second every change. Within one handler, `on_delete` should be called before `on_change`.
     """
     adds, everything = [], []
     informer.add_handler(on_add=lambda new: adds.append(new.name))
@@ -422,7 +422,9 @@ async def test_handler_removed_before_the_start_is_never_called(fake: FakeLister
 
 
 async def test_removing_an_idle_handler_ends_its_task(informer: SharedInformer):
-    """When an idle handler is removed, its task should be gone."""
+    """When an idle handler is removed, the asyncio task that delivers events to it should have ended by the time
+    `remove()` returns.
+    """
     handler = informer.add_handler(on_add=print, name="idle-one")
     await settle()
     assert any(task.get_name() == "handler idle-one" for task in asyncio.all_tasks())
@@ -435,8 +437,8 @@ async def test_removing_an_idle_handler_ends_its_task(informer: SharedInformer):
 
 @pytest.mark.parametrize("when", ["before the start", "before the sync", "after the sync"])
 async def test_new_handler_receives_every_object_once(when: str):
-    """When a handler is added before the start, before the sync or after it, the handler should be notified once of
-    each existing object, valid or quarantined, and report `has_synced` only after those calls return.
+    """When a handler is added before, during or after the informer's initial sync, it should be notified once of each
+    existing object, including invalid ones. Its `has_synced` should become true only after those calls return.
     """
     fake = source("a", "b")
     fake.create("bad", {"timeout": "1"})
@@ -710,8 +712,8 @@ async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: st
 
 
 async def test_repeated_failure_logs_one_traceback(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler raises KeyError for 1,000 objects, the informer should log only one traceback per source line that
-    raises, followed by a count once 10 and 100 objects have failed there.
+    """When a handler raises KeyError for 1,000 objects, the informer should log only one traceback for each line of
+    code that raises. Repeats should be summarized in a short message at the 10th and the 100th object.
     """
     fake = source(*(f"o{number}" for number in range(1000)))
 
@@ -734,7 +736,9 @@ async def test_repeated_failure_logs_one_traceback(caplog: pytest.LogCaptureFixt
 
 @pytest.mark.parametrize("where", ["handler", "task", "index"])
 async def test_a_secret_is_not_logged(where: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a callback raises an error for a Secret, it should log the error's location but not its message."""
+    """When a handler or index function raises an exception for a Secret, the informer should log where it was raised
+    but omit its message, which may contain the Secret's data.
+    """
     fake = source(resource=Resource("", "v1", "secrets", kind="Secret"))
     fake.create("a", {"password": "planted"})
 
@@ -793,7 +797,9 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_hanging_handler_is_logged_with_its_backlog(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler hangs, it should log its name and backlog after a minute, and then at growing intervals."""
+    """When a handler hangs, the informer should log the handler's name and queue length after a minute, and again at
+    growing intervals.
+    """
     caplog.set_level(logging.WARNING)
     gate = asyncio.Event()
 
@@ -839,7 +845,9 @@ async def test_slow_handler_is_not_logged_as_hanging(caplog: pytest.LogCaptureFi
 
 
 async def test_handler_that_ignores_cancellation_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler delays the shutdown by suppressing its cancellation, it should log that handler's name."""
+    """When a handler delays `informer.stop()` by suppressing CancelledError, the informer should log that handler's
+    name.
+    """
     finished = asyncio.Event()
 
     async def deaf(_: Any) -> None:
@@ -870,7 +878,7 @@ async def test_handler_that_ignores_cancellation_is_logged(caplog: pytest.LogCap
 async def test_handler_that_hangs_in_a_thread_is_logged(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a handler hangs in its thread, it should log a warning."""
+    """When a handler added with `in_thread=True` hangs, the informer should log a warning."""
     monkeypatch.setattr("informer.cache.handlers.SLOW_CALL_SECONDS", 0.01)
     gate = threading.Event()
 

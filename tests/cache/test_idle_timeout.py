@@ -55,7 +55,9 @@ async def test_three_missed_bookmarks_end_the_watch(
 
 
 async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
-    """When two bookmarks are missed and the third arrives, it should keep the watch open."""
+    """When a server that sends a bookmark every minute skips two in a row, the watch should stay open. The connection
+    is considered dead only after three missed bookmarks.
+    """
     lived, idle = await _watch([60, 120, 180, 360, 540, 700], until=800)
     assert lived == pytest.approx(800)
     assert idle.cutoff is None
@@ -123,8 +125,9 @@ async def test_errors_of_the_block_propagate() -> None:
 
 
 async def test_outside_cancellation_propagates() -> None:
-    """When a task inside `async with IdleTimeout()` is cancelled, CancelledError should propagate, even if
-    `IdleTimeout.interrupt` is called at the same moment.
+    """When a task is cancelled inside `IdleTimeout`, the context manager that ends silent watches, CancelledError
+    should propagate. That should hold even if the block is being ended early with `IdleTimeout.interrupt()` at the same
+    moment.
     """
 
     async def body(idles: list[IdleTimeout]) -> None:

@@ -184,7 +184,9 @@ async def test_index_returns_only_valid_matching_objects():
 
 @pytest.mark.parametrize("value", [600, None, b"x", ("x",)])
 async def test_index_lookup_of_a_non_string_raises(value):
-    """When the value to look up is not a string, it should raise an error instead of finding nothing."""
+    """When an index lookup is given a non-string value, as in `lister.by_index("tag", 600)`, it should raise TypeError
+    instead of returning no objects.
+    """
     _, lister = await filled()
     for read in (lambda: lister.by_index("tag", value), lambda: Index(lister, "tag")[value]):
         with pytest.raises(TypeError, match=r"in index 'tag' must be a string, not .*; use str\("):
@@ -207,9 +209,9 @@ async def test_get_accepts_a_key():
     assert lister.get("alone").key == "alone"
 
 
-async def test_cache_is_incomplete_while_an_object_is_quarantined():
-    """When a cached object becomes invalid and is quarantined, `lister.complete` should be False until the object is
-    fixed.
+async def test_cache_is_incomplete_while_an_object_is_invalid():
+    """When a cached object becomes invalid, so that the lister no longer returns it, `lister.complete` should be False
+    until the object is fixed.
     """
     bench = Bench()
     lister = lister_of(bench)
@@ -222,8 +224,8 @@ async def test_cache_is_incomplete_while_an_object_is_quarantined():
 
 
 async def test_cluster_scoped_objects_are_found_by_name():
-    """When a resource is cluster-scoped, `Lister.get` should find objects by name alone. An invalid object should still
-    make `get` and `list(require_complete=True)` raise an error.
+    """When a cluster-scoped resource has one valid and one invalid object, `Lister.get` should find the valid object by
+    name alone. Getting the invalid object, or listing with `require_complete=True`, should raise an error.
     """
     bench = Bench()
     lister = lister_of(bench, CLUSTERS)
@@ -237,7 +239,9 @@ async def test_cluster_scoped_objects_are_found_by_name():
 
 
 async def test_malformed_selector_is_rejected():
-    """When a label selector is malformed, it should raise an error instead of matching everything."""
+    """When `Lister.list` is given a malformed label selector such as `a==b==c`, it should raise ValueError instead of
+    matching everything.
+    """
     _, lister = await filled()
     with pytest.raises(ValueError, match="=="):
         lister.list(label_selector="a==b==c")
@@ -279,7 +283,10 @@ async def test_lister_can_be_read_from_another_thread():
 
 
 async def test_reads_like_a_dict():
-    """When a lister is used as a mapping, it should behave like a snapshot of a dict that is keyed by `namespace/name`."""
+    """When a lister is read like a dict, it should support `[]`, `in`, iteration, `keys()`, `values()` and `items()`,
+    with `namespace/name` keys. Unlike a dict view, the result of `items()` should not show objects that are added
+    later.
+    """
     bench, lister = await filled()
     expected = {one.key: one for one in lister.list()}
     assert dict(lister) == dict(lister.items()) == expected
@@ -310,7 +317,9 @@ async def test_in_raises_for_a_quarantined_key():
 
 
 async def test_in_rejects_an_object_in_place_of_a_key():
-    """When `in` is given an object instead of its key, it should raise an error instead of returning False."""
+    """When `x in lister` or `lister[x]` is given an object instead of a `namespace/name` string, the lister should
+    raise TypeError instead of reporting the object as missing.
+    """
     _, lister = await filled()
     for wrong in (lister.list()[0], ("n1", "a"), None):
         for ask in (lister.__contains__, lister.__getitem__):
@@ -321,7 +330,9 @@ async def test_in_rejects_an_object_in_place_of_a_key():
 
 
 async def test_dict_methods_raise_before_the_sync():
-    """When the cache has not synced, it should raise from every dict method instead of appearing empty."""
+    """When a lister is read with `keys()`, `values()`, `items()`, `in` or iteration before its cache has synced, it
+    should raise NotSyncedError instead of appearing empty.
+    """
     lister = lister_of(Bench())
     for ask in (lister.keys, lister.values, lister.items, lister.__iter__, lambda: "ns/a" in lister):
         with pytest.raises(NotSyncedError):
@@ -342,8 +353,8 @@ async def test_quarantine_does_not_affect_a_namespace_with_the_same_prefix() -> 
 
 
 async def test_get_returns_the_default_only_for_a_missing_object():
-    """When `Lister.get` is given a default, it should return the default for a missing object, but still raise an error
-    if the object is quarantined or the cache has not synced.
+    """When `Lister.get` is given a default, it should return that default only for an object that does not exist. It
+    should raise an error if the object exists but is invalid, or if the cache has not synced.
     """
     _, lister = await filled()
     assert lister.get("n1/a", None) is lister["n1/a"]

@@ -22,7 +22,7 @@ def test_unsynced_lister_says_how_to_wait(why_frozen, verb: str) -> None:
 
 
 @pytest.mark.parametrize("read", [len, lambda lister: lister.get("ns/a")], ids=["len", "get"])
-async def test_fast_paths_reject_a_frozen_cache(read) -> None:
+async def test_len_and_get_raise_after_a_blocking_informer_has_stopped(read) -> None:
     """When the cache of a blocking (non-asyncio) informer no longer updates because the informer has stopped,
     `len(lister)` and `lister.get` should raise InformerError instead of returning stale data.
     """

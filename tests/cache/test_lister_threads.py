@@ -108,15 +108,15 @@ async def test_read_returns_a_snapshot_while_an_object_is_added(read: Read) -> N
     assert await outcomes([A, B], read, C) == {"a b", "a b c"}
 
 
-async def test_withheld_returns_a_snapshot_while_an_object_is_quarantined() -> None:
-    """When a second object becomes invalid while another thread lists the invalid objects with `Lister.withheld`, the
-    call should return either the first object or both.
+async def test_listing_invalid_objects_is_safe_during_a_concurrent_write() -> None:
+    """When one thread lists the invalid objects with `Lister.withheld()` while another thread marks one more object as
+    invalid, the call should return the list from either before or after that change.
     """
     found = await outcomes([INVALID_A], lambda lister: [entry.key for entry in lister.withheld()], bad(obj("b")))
     assert found == {"ns/a", "ns/a ns/b"}
 
 
-async def test_index_failures_can_be_reported_while_another_is_recorded() -> None:
+async def test_lookup_raises_incomplete_error_during_a_concurrent_index_failure() -> None:
     """When an index function has failed for one object, an index lookup with `require_complete=True` should raise
     IncompleteError, even if another thread records a second such failure during the lookup.
     """
@@ -154,8 +154,9 @@ async def test_complete_read_does_not_omit_an_object_that_is_briefly_quarantined
 
 @pytest.mark.parametrize("read", [complete_list, complete_index])
 async def test_complete_read_returns_model_instances_while_an_object_recovers(read: Read) -> None:
-    """When an invalid object is fixed during a read with `require_complete=True`, a typed lister should return it as an
-    instance of the user's model class, never as a raw object, or else raise IncompleteError.
+    """When another thread fixes an invalid object during a read, a typed lister should never return that object raw
+    instead of as the user's model class. The read may raise IncompleteError, because it uses `require_complete=True` to
+    forbid partial results.
     """
     a = A.object
     modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))
@@ -164,7 +165,7 @@ async def test_complete_read_returns_model_instances_while_an_object_recovers(re
 
 @pytest.mark.long
 async def test_complete_index_read_does_not_omit_an_object_that_briefly_cannot_be_indexed() -> None:
-    """When an index function fails for an object and then succeeds, all during another thread's index lookup with
-    `require_complete=True`, the lookup should either include the object or raise IncompleteError.
+    """When concurrent updates make an index function fail briefly for one object, an index lookup with
+    `require_complete=True` should never silently omit that object. The lookup may raise IncompleteError instead.
     """
     assert await outcomes([A, B], complete_index, UNINDEXABLE_A, A) == {"a b", IncompleteError}

@@ -276,8 +276,9 @@ ROWS: list[Row] = [
 async def test_scripted_responses_cause_the_expected_requests(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When a fake server plays a scripted sequence of LIST and WATCH responses, the reflector should send the expected
-    requests at the expected times, and update the store accordingly. `ROWS` lists the scenarios.
+    """When a fake server plays a script of LIST and WATCH responses, the reflector's requests, their timing and its
+    store updates should match those listed with the script. For example, a first 410 on a watch should cause an
+    immediate relist.
     """
     async with running(Source([*answers])) as one:
         await one.until(890)
@@ -369,12 +370,12 @@ STREAMED: list[Row] = [
 @pytest.mark.parametrize(
     ("answers", "requests", "store_calls"), [row[1:] for row in STREAMED], ids=[row[0] for row in STREAMED]
 )
-async def test_streaming_list_is_published_or_falls_back(
+async def test_streaming_list_fills_the_store_or_falls_back_to_a_list(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When the reflector starts with a streaming list (WatchList), it should either fill the store at the
-    initial-events-end bookmark or fall back to a LIST, depending on the server's responses. `STREAMED` lists the
-    scenarios.
+    """When the reflector starts with a streaming list (WatchList), it should fill the store once the initial-events-end
+    bookmark arrives. If the server forbids the watch or never sends that bookmark, the reflector should fall back to an
+    ordinary LIST.
     """
     async with running(Source([*answers]), initial_list="stream") as one:
         await one.until(590)
@@ -401,7 +402,9 @@ async def test_streaming_list_is_published_or_falls_back(
 async def test_three_failed_streaming_lists_fall_back_to_a_list(
     error: Exception, opened: bool, initial_list: Literal["stream", "auto"]
 ) -> None:
-    """When three streaming lists fail for any reason, it should send an ordinary LIST."""
+    """When streaming lists (WatchList) keep failing, whatever the error, the reflector should fall back to an ordinary
+    LIST after at most three attempts.
+    """
     streams = repeat([item("a", "7"), error] if opened else error)
     async with running(AnyServer([], lists=repeat(START), streams=streams), initial_list=initial_list) as one:
         await one.until(10)
@@ -467,7 +470,9 @@ async def test_store_error_during_a_list_stops_the_reflector(
 
 @pytest.mark.parametrize("event", [item("b", "11"), withheld("b", "11"), deleted("a", "11"), Bookmark("11")], ids=str)
 async def test_store_error_during_an_event_stops_the_reflector(event: Any) -> None:
-    """When the store raises an error for a watch event, it should close the watch and stop with that error."""
+    """When the store raises an exception while applying a watch event, the reflector should close the watch and stop
+    with that exception.
+    """
     source = Source([START, [5, event, FOREVER]])
     bug = RuntimeError("a bug")
     with pytest.raises(RuntimeError, match="a bug") as caught:

@@ -80,7 +80,9 @@ async def test_failing_watches_cause_ever_rarer_relists() -> None:
 
 
 async def test_jitter_spreads_retries_and_watch_timeouts() -> None:
-    """When two clients fail in the same way, it should give them different retry times and watch timeouts."""
+    """When two reflectors get the same 503 errors, jitter should make them retry at different times and request
+    different watch timeouts.
+    """
     times, timeouts = [], []
     for chance in (0.25, 0.75):
         begin = asyncio.get_running_loop().time() - 1000.0
@@ -95,7 +97,7 @@ async def test_jitter_spreads_retries_and_watch_timeouts() -> None:
 
 
 async def test_watches_that_end_at_once_are_rate_limited() -> None:
-    """When the server ends every watch at once, it should send at most ten requests in 30 s."""
+    """When the server ends every watch immediately, the reflector should send at most ten requests in 30 s."""
     source = Source([START, *[[]] * 500])
     async with running(source, limiter=Limiter()) as one:
         await one.until(30)
@@ -146,14 +148,18 @@ async def test_endless_empty_pages_fail_the_list() -> None:
 
 
 async def test_a_few_empty_pages_are_accepted() -> None:
-    """When some pages of a LIST are empty, that should be no error."""
+    """When a paginated LIST starts with 90 empty pages, the reflector should follow their continue tokens and sync
+    normally.
+    """
     async with running(Source([*(page("10", token=f"t{number}") for number in range(90)), START])) as one:
         await one.until(1)
         assert one.store.calls == ["all 10: a"]
 
 
-async def test_empty_pages_among_full_ones_do_not_add_up() -> None:
-    """When a list has hundreds of empty pages, but never a hundred in a row, it should sync."""
+async def test_only_consecutive_empty_pages_count_toward_the_limit() -> None:
+    """When a paginated LIST has hundreds of empty pages, but at most 99 in a row, the reflector should sync. It
+    abandons a LIST only after 100 consecutive empty pages.
+    """
     pages = [page("10", *([] if number % 100 else [f"p{number}"]), token=f"t{number}") for number in range(300)]
     async with running(Source([*pages, START])) as one:
         await one.until(1)
@@ -172,8 +178,8 @@ async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
 
 @pytest.mark.parametrize(("delay", "watched"), [(5, 25), (40, 40), (200, 60)])
 async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, watched: float) -> None:
-    """When a periodic relist fails and the reflector backs off for 40 s, it should then watch for 40 s before it
-    retries the LIST, so that the cache can catch up. After a longer backoff, it should watch for at most a minute.
+    """When a periodic relist fails, the reflector should back off, then resume watching so that the cache catches up,
+    and only then retry the LIST. The watch should last at least as long as the backoff did, up to one minute.
     """
     source = Source([START, [...], ApiError("no", status=429, retry_after=delay)])
     async with running(source, relist_period=30.0) as one:

@@ -74,8 +74,9 @@ async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_wa
 
 
 async def test_only_two_watches_without_events_count_as_contact() -> None:
-    """When watches keep opening but deliver no event, the reflector should treat only the first two as a sign of life
-    from the server. After that, `health.seconds_since_contact` should keep growing.
+    """When the server keeps accepting watches that then fail without an event, only the first two should reset
+    `health.seconds_since_contact`. An accepted watch is normally a sign of life, but without a limit this server would
+    look healthy forever.
     """
     source = Source([START, [5, DOWN], [5, DOWN]])
     async with running(source) as run:
@@ -86,8 +87,8 @@ async def test_only_two_watches_without_events_count_as_contact() -> None:
 
 @pytest.mark.parametrize(("after", "contact"), [(0.5, 0), (1, 1)])
 async def test_bookmark_counts_as_contact_after_one_second(after: float, contact: float) -> None:
-    """When a bookmark repeats the cache's resource version, the reflector should treat it as a sign of life from the
-    server only if the watch has been open for a second. An earlier bookmark may be just a replay.
+    """When a bookmark with an unchanged resource version arrives, the reflector should count it as a sign of life only
+    if the watch is at least a second old. During its first second, a watch may only be replaying old events.
     """
     async with running(Source([START, [after, Bookmark("10"), FOREVER]])) as run:
         await run.until(5)

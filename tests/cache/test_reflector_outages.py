@@ -145,8 +145,9 @@ async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> None:
-    """When LISTs keep failing after outages but watches work, the reflector should keep the cache current most of the
-    time, and complete a pending `relist` call once LISTs work again.
+    """When a server comes back from an outage with working watches but failing LISTs, the reflector should keep the
+    cache current more than half of the time. If a caller has requested a relist, that call should return once LISTs
+    work again.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, reflector):

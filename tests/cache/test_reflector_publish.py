@@ -19,7 +19,7 @@ async def test_list_without_a_version_is_not_published() -> None:
         assert one.counter.requests == [("list", "UnreadableAnswer")]
 
 
-async def test_store_that_cannot_publish_stops_the_reflector() -> None:
+async def test_store_error_while_applying_a_list_stops_the_reflector() -> None:
     """When the store raises an exception while its contents are replaced with a LIST result, the reflector should stop
     with that exception instead of retrying.
     """
@@ -33,7 +33,7 @@ async def test_store_that_cannot_publish_stops_the_reflector() -> None:
         await publish()
 
 
-async def test_list_confirms_the_cache_and_ends_failures_of_lists() -> None:
+async def test_successful_list_resets_the_failure_count_after_a_failed_list() -> None:
     """When a LIST succeeds after a failed LIST, the reflector should reset its failure count and the time since it last
     heard from the server, without waiting for a watch to open.
     """
@@ -45,7 +45,7 @@ async def test_list_confirms_the_cache_and_ends_failures_of_lists() -> None:
         assert one.connection.silence == pytest.approx(25 - 20.8)
 
 
-async def test_list_does_not_end_failures_of_watches() -> None:
+async def test_successful_list_keeps_the_failure_count_after_a_failed_watch() -> None:
     """When a LIST succeeds after a failed watch, the reflector should not reset its failure count until a watch works
     too.
     """

@@ -27,7 +27,9 @@ from tests.cache.reflecting import (
 
 
 async def test_relist_interrupts_the_watch() -> None:
-    """When `relist` is called during a watch, it should list the latest state at once, and return after publishing it."""
+    """When `Reflector.relist()` is called during a watch, the reflector should end the watch and send a LIST
+    immediately. The call should return once the result is in the store.
+    """
     async with running(Source([START, [item("b", "11"), FOREVER], page("20", "c")])) as one:
         await one.until(50)
         await asyncio.wait_for(one.reflector.relist(), 5)
@@ -47,7 +49,9 @@ async def test_relist_during_a_list_causes_another_list() -> None:
 
 
 async def test_relist_waits_for_the_backoff() -> None:
-    """When `relist` is called during a backoff, it should wait for that backoff, and then list instead of watching."""
+    """When `relist()` is called while the reflector is backing off after a 429, the reflector should finish the backoff
+    and then send a LIST instead of retrying the watch.
+    """
     async with running(Source([START, ApiError("no", status=429, retry_after=100), page("20", "b")])) as one:
         await one.until(10)
         await asyncio.wait_for(one.reflector.relist(), 1000)
@@ -55,7 +59,9 @@ async def test_relist_waits_for_the_backoff() -> None:
 
 
 async def test_relist_waits_until_a_list_succeeds() -> None:
-    """When LISTs fail, it should go on waiting until one succeeds."""
+    """When the LIST requested by `Reflector.relist()` fails with 503, the reflector should retry it, and the call
+    should return only after a LIST has succeeded.
+    """
     no = ApiError("no", status=503)
     async with running(Source([START, FOREVER, no, no, page("20", "b")])) as one:
         await one.until(10)
@@ -92,7 +98,7 @@ async def test_relist_abandons_a_watch_that_is_opening() -> None:
 
 
 async def test_concurrent_relists_share_one_list() -> None:
-    """When several callers call `relist` together, it should send one LIST for all of them."""
+    """When three tasks call `relist()` at the same time, the reflector should send one LIST for all of them."""
     async with running(Source([START, FOREVER, 5, page("20", "b"), page("30", "c")])) as one:
         await one.until(10)
         await asyncio.gather(*(one.reflector.relist() for _ in range(3)))
@@ -100,7 +106,9 @@ async def test_concurrent_relists_share_one_list() -> None:
 
 
 async def test_cancelled_relist_leaves_the_reflector_running() -> None:
-    """When the caller of `relist` stops waiting, it should keep the reflector running."""
+    """When a call of `relist()` is cancelled by a timeout, the reflector should still complete the LIST and keep
+    running.
+    """
     async with running(Source([START, FOREVER, 5, page("20", "b")])) as one:
         await one.until(10)
         with pytest.raises(TimeoutError):
@@ -177,7 +185,7 @@ async def test_relist_raises_if_the_informer_stops(answers: list[Any], initial_l
 
 
 async def test_relist_period_causes_periodic_lists() -> None:
-    """When `relist_period` is set, it should list the latest state and restart the watch in each period."""
+    """When `relist_period` is 100 s, the reflector should send a LIST and restart its watch about every 100 s."""
     source = Source([START, FOREVER, page("20", "b"), FOREVER, page("30", "b")])
     async with running(source, relist_period=100.0, chance=0.5) as one:
         await one.until(250)
@@ -186,8 +194,10 @@ async def test_relist_period_causes_periodic_lists() -> None:
 
 
 @pytest.mark.parametrize(("chance", "length"), [(0.0, 60.0), (0.5, 90.0)])
-async def test_watch_requests_one_to_two_times_watch_timeout(chance: float, length: float) -> None:
-    """When `watch_timeout` is set, it should request a timeout between that value and twice that value."""
+async def test_watch_timeout_is_jittered_up_to_twice_the_configured_value(chance: float, length: float) -> None:
+    """When `watch_timeout` is 60 s, the reflector should open its watch with a random `timeoutSeconds` between 60 and
+    120.
+    """
     source = Source([START])
     async with running(source, watch_timeout=60.0, chance=chance) as one:
         await one.until(1)

@@ -120,8 +120,8 @@ def test_list_requests_the_right_resource_version(
 
 
 def test_empty_version_keeps_the_previous_one() -> None:
-    """When an event, a bookmark or a list has an empty resource version, `ReflectorState` should keep its previous
-    version. It should accept any other value, even a lower number or "abc-7".
+    """When an event, a bookmark or a list has an empty resource version, the reflector should keep the last resource
+    version that it saw. It should accept any non-empty value, even a lower number or "abc-7".
     """
     state = synced("40")
     for version, after in [("", "40"), ("39", "39"), ("abc-7", "abc-7"), ("", "abc-7"), ("0", "0")]:
@@ -173,11 +173,12 @@ REFUSALS = [
 
 
 @pytest.mark.parametrize(("phase", "error", "after", "delayed", "kept"), REFUSALS)
-def test_rejection_causes_a_list_only_if_that_can_help(
+def test_kind_of_error_decides_between_watching_again_and_relisting(
     phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool
 ) -> None:
-    """When a request fails, `ReflectorState` should decide from the error whether to watch or to relist next. It should
-    discard its resource version only if the server rejected that version, for example with 410.
+    """When a request fails, the reflector should relist only if watching from its last resource version cannot work.
+    For example, a watch that gets 503 is retried after a backoff, whereas a 410 discards the resource version and
+    causes an immediate relist.
     """
     state = synced("40")
     assert state.on_error(phase, error, 0) is not delayed
@@ -243,7 +244,7 @@ def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: P
         (ValueError(), Phase.LIST),
     ],
 )
-def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase) -> None:
+def test_streaming_is_tried_again_after_an_outage_forced_a_plain_list(error: Exception, after: Phase) -> None:
     """When the reflector has fallen back to a LIST because three streaming lists failed during an outage (502,
     connection refused), it should try streaming again at the next relist. After timeouts or unknown errors, it should
     stay with LIST.
@@ -259,8 +260,8 @@ def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase)
 
 
 def test_watch_gets_a_turn_after_a_failed_list() -> None:
-    """When watches and LISTs both keep failing, `ReflectorState` should try a watch between two LISTs, even if the
-    second LIST is already due.
+    """When watches and LISTs both keep failing, the reflector should try a watch between any two LISTs, even if ten
+    minutes have passed. Ten minutes of failures would otherwise trigger the next LIST.
     """
     state = synced()
     for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
@@ -271,9 +272,10 @@ def test_watch_gets_a_turn_after_a_failed_list() -> None:
 
 
 @pytest.mark.parametrize(("between", "at_once"), [(BROKEN, True), (UNAVAILABLE, True), (LOST, False)])
-def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: bool) -> None:
-    """When watches fail with 410, then 503, then 410 again, `ReflectorState` should relist without backoff, because the
-    outage explains the second 410. If the error in between was an unreadable event, it should back off first.
+def test_second_410_needs_no_backoff_if_an_outage_came_in_between(between: Exception, at_once: bool) -> None:
+    """When watches fail with 410, then 503, then 410 again, the reflector should relist without backoff, because its
+    new resource version may simply have expired during the outage. With an unparsable event in place of the 503, it
+    should back off first.
     """
     state = synced()
     state.on_error(Phase.WATCH, EXPIRED, 0)
@@ -297,9 +299,9 @@ def test_repeated_410_backs_off_before_the_relist() -> None:
 
 
 @pytest.mark.parametrize("status", [400, 422])
-def test_malformed_watch_is_retried_without_a_list(status: int) -> None:
-    """When every watch is rejected with 400 or 422, `ReflectorState` should relist after the first rejection, and then
-    retry only the watch for ten minutes.
+def test_watches_rejected_as_malformed_cause_one_relist_in_ten_minutes(status: int) -> None:
+    """When every watch is rejected with 400 or 422, the reflector should relist once, in case its resource version was
+    the cause. For the next ten minutes, it should retry only the watch.
     """
     state = synced()
     refusal = ApiError("x", status=status)
@@ -324,8 +326,9 @@ def test_malformed_watch_is_retried_without_a_list(status: int) -> None:
 )
 @pytest.mark.parametrize("lived", [0.0, 60.0])
 def test_third_failed_watch_causes_a_list(error: Exception, lived: float) -> None:
-    """When watches keep failing without advancing the resource version, `ReflectorState` should relist after the third,
-    list the latest state after the sixth, and then not list again for ten minutes.
+    """When watches keep failing without advancing the resource version, the reflector should relist after the third and
+    sixth failures, and then not for ten minutes. The first LIST may be served from the watch cache, but the second
+    should be a consistent read.
     """
     state = synced()
     for latest in (False, True):
@@ -378,9 +381,9 @@ def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None
     ],
     ids=["one", "two", "no permission", "no credentials"],
 )
-def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception], after: Phase) -> None:
-    """When at least two watches have failed and no request has succeeded for ten minutes, `ReflectorState` should try
-    one LIST every ten minutes. Failures with 401 do not count.
+def test_failing_watches_cause_a_list_every_ten_minutes(errors: list[Exception], after: Phase) -> None:
+    """When two or more watches have failed and no request succeeds, the reflector should try a LIST every ten minutes.
+    Watches that fail with 401 should cause no LIST, because it would use the same credentials.
     """
     state = synced()
     for error in errors:
@@ -398,9 +401,9 @@ def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception]
         assert state.next_phase(9 * UNCONFIRMED_SECONDS) is Phase.WATCH
 
 
-def test_watches_that_only_replay_events_cause_a_list() -> None:
-    """When every watch for ten minutes delivers events but ends within a second, `ReflectorState` should relist,
-    because such short watches do not prove that the cache is up to date.
+def test_watches_that_keep_ending_within_a_second_cause_a_relist() -> None:
+    """When watches keep ending within a second, the reflector should relist after ten minutes, even if they delivered
+    events. Such short watches may only be replaying old events, so the cache could be stale.
     """
     for versions in ("", "41", ""), ("41", "42", "43"):
         state = synced()
@@ -410,8 +413,8 @@ def test_watches_that_only_replay_events_cause_a_list() -> None:
 
 
 def test_unreadable_event_causes_a_list() -> None:
-    """When a watch fails on an event that cannot be parsed, `ReflectorState` should relist. If the next watch fails at
-    the same resource version, it should list the latest state to get past that event.
+    """When a watch fails on an event that cannot be parsed, the reflector should relist. If that happens again at the
+    same resource version, the next LIST should be a consistent read, because the server's watch cache may be lagging.
     """
     state = synced()
     assert watched(state, 0.0, heard=True, error=LOST) is Phase.LIST
@@ -428,7 +431,7 @@ def test_unreadable_event_causes_a_list() -> None:
         assert state.next_phase(0) is after
 
 
-def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
+def test_watch_resumes_after_a_relist_succeeds_or_runs_out_of_attempts() -> None:
     """When `ReflectorState.request_list(2)` asks for a relist with two attempts, the next request should be a LIST.
     After one successful or two failed LISTs, the next request should be a watch.
     """
@@ -462,8 +465,8 @@ def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
 def test_silent_watches_cause_a_version_check(
     bookmarks_before: bool, watches: list[tuple[float, bool]], after: Phase, error: Exception | None
 ) -> None:
-    """When a server that used to send bookmarks sends nothing for five minutes, on one watch or across several,
-    `ReflectorState` should query the server's resource version, to detect an etcd restore.
+    """When a server that used to send bookmarks sends nothing for five minutes, on one watch or across several, the
+    reflector should query the server's resource version to detect an etcd restore.
 
     This holds whether the watches end normally or a proxy breaks them.
     """
@@ -593,5 +596,7 @@ def test_only_plain_decimals_are_comparable_versions(version: str, decimal: bool
     ],
 )
 def test_versions_are_compared_numerically(one: str, other: str, older: bool) -> None:
-    """When two versions are compared, it should be by their value, and only if both are decimals."""
+    """When `is_older` compares two resource versions, it should compare them as numbers, so that "9" is older than
+    "10". If either is not a decimal number, it should return False.
+    """
     assert is_older(one, other) is older

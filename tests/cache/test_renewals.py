@@ -27,9 +27,9 @@ def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
 
 
 @pytest.mark.parametrize(("now", "allowed"), [(PAUSE_SECONDS - 1, False), (PAUSE_SECONDS, True)])
-def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool) -> None:
-    """When the reconnecting of silent watches is paused and a watch gets 410, `Renewals` should extend the pause. The
-    same 410 after the pause has ended should not start a new pause.
+def test_410_prolongs_the_suspension_of_idle_watch_reconnects(now: float, allowed: bool) -> None:
+    """When the reflector has temporarily stopped reconnecting idle watches because a reconnect got 410, another 410
+    should prolong that suspension. Once the suspension is over, a 410 on an ordinary watch should not start a new one.
     """
     renewals = paused_at(0)
     renewals.on_error("20", now, expired=True)
@@ -37,9 +37,10 @@ def test_expired_watch_extends_a_pause_but_starts_none(now: float, allowed: bool
 
 
 @pytest.mark.parametrize(("now", "allowed"), [(1, True), (300, True), (301, False)])
-def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
-    """When reconnecting a silent watch fails with 410, but a bookmark arrived in the last five minutes, `Renewals`
-    should keep allowing such reconnections, because the reconnection cannot have caused the 410.
+def test_410_soon_after_a_bookmark_does_not_stop_idle_watch_reconnects(now: float, allowed: bool) -> None:
+    """When the reflector reconnects an idle watch and gets 410, it should suspend such reconnects only if no bookmark
+    arrived in the last five minutes. Without bookmarks the resource version goes stale, so every reconnect could force
+    a relist.
     """
     renewals = Renewals()
     renewals.on_bookmark(0)
@@ -52,9 +53,12 @@ def test_recent_bookmark_prevents_a_pause(now: float, allowed: bool) -> None:
     ("trial", "now", "allowed"),
     [(True, 297, False), (True, 298, True), (True, 302, True), (True, 303, False), (False, 900, True)],
 )
-def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float, allowed: bool) -> None:
-    """When the reflector leaves a watch open to test whether the server honors `timeoutSeconds`, and the watch ends
-    more than 2 s early or late, `Renewals` should stop reconnecting silent watches for a while.
+def test_idle_watches_are_not_reconnected_if_the_server_ignores_timeouts(
+    trial: bool, now: float, allowed: bool
+) -> None:
+    """When the reflector tests whether the server honors `timeoutSeconds` and the watch ends over 2 s early or late,
+    the reflector should temporarily stop reconnecting idle watches. Such a server times each connection itself, so a
+    repeatedly reconnected watch would never end normally.
     """
     renewals = Renewals()
     renewals.on_broken_end(first_without_end=trial)
@@ -66,10 +70,10 @@ def test_trial_that_ignores_its_timeout_pauses_renewals(trial: bool, now: float,
     ("watches", "late", "allowed"),
     [(1, WATCH_OVERDUE, True), (1, WATCH_OVERDUE + 1, False), (2, WATCH_OVERDUE + 1, True)],
 )
-def test_only_the_first_overdue_watch_starts_a_trial(watches: int, late: float, allowed: bool) -> None:
-    """When a watch outlasts its `timeoutSeconds` by over 15 s, the reflector should leave the next watch open even if
-    it is silent, to learn when the server ends it. If that watch overruns too, silent watches should be reconnected
-    again.
+def test_one_watch_is_left_open_after_a_watch_outlasts_its_timeout(watches: int, late: float, allowed: bool) -> None:
+    """When a watch outlasts its `timeoutSeconds` by over 15 s, the reflector should leave the next watch open to learn
+    when the server ends it. Normally it reconnects idle watches, and it should return to that if the second watch
+    overruns too.
     """
     state, now = ReflectorState("widgets", StreamingLists(enabled=False)), 0.0
     state.on_list("10", now)

@@ -96,8 +96,8 @@ TABLE = {
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
-    """When a watch event or a relist shows that an object is now valid, invalid or deleted, the cache should store the
-    new state and notify handlers accordingly. `TABLE` lists the cases.
+    """When an object becomes valid, becomes invalid or is deleted, a watch event and a relist should produce the same
+    cache contents and handler notifications. For example, a recreated object should cause a delete followed by an add.
     """
     before, event, delivered, delivered_late = row
     bench = Bench()
@@ -165,8 +165,10 @@ async def test_relist_delivers_deletes_first_and_adds_last():
     assert bench.names == ["bad 9", "changed 9", "new 9", "reborn 9", "same 1"]
 
 
-async def test_store_is_final_before_handlers():
-    """When a change is delivered, it should already be in the store, in every index and in its namespace."""
+async def test_store_and_indexes_are_updated_before_handlers_are_notified():
+    """When a change is queued for handlers, the lister should already reflect it, both in index lookups and in lists by
+    namespace.
+    """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
     lister: Lister[KubeObject] = Lister(WIDGETS, {"": bench.cache})
@@ -260,8 +262,9 @@ class Opaque:
     ],
 )
 def test_object_is_unchanged_only_with_equal_version_and_content(old: Item, new: Item, same: bool):
-    """When an object is received again, `unchanged` should be true only if its resource version is the same and not
-    empty, and its content is the same too.
+    """When the cache receives an object again, it should treat the object as unchanged only if the content and the
+    non-empty resource version both match. Content can change under the same version, for example through a new CRD
+    default.
     """
     assert unchanged(old, new) is same
 
@@ -342,7 +345,7 @@ STEPS = st.lists(
 
 @pytest.mark.long
 @given(STEPS)
-def test_indexes_are_exact(steps: list):
+def test_indexes_always_equal_indexes_rebuilt_from_scratch(steps: list):
     """When random events, relists and new indexes are applied to the cache, every index, including the one by
     namespace, should equal an index computed from scratch.
     """
@@ -614,7 +617,9 @@ def index(function: Callable[[Any], Any]) -> IndexData[Any]:
 def test_object_is_indexed_under_the_returned_strings(
     found: Any, values: set[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an index function returns strings or None, it should index the object accordingly, and log nothing."""
+    """When an index function returns an iterable of strings, the cache should index the object under each string. None
+    or an empty list should leave the object out of the index, without logging an error.
+    """
     data = index(lambda _: found)
     data.put(good(obj("a")))
     assert set(data.buckets) == values
@@ -622,7 +627,9 @@ def test_object_is_indexed_under_the_returned_strings(
 
 
 def test_none_removes_an_object_from_the_index() -> None:
-    """When an index function starts to return None for an object, it should remove that object from the index."""
+    """When an indexed object is updated and the index function now returns None for it, the cache should remove the
+    object from that index.
+    """
     data = index(lambda one: ["x"] if one["spec"].get("on") else None)
     data.put(good(obj("a", 1, on=True)))
     data.put(good(obj("a", 2)))
@@ -661,8 +668,12 @@ def test_wrong_result_of_an_index_function_is_logged_once(
 
 
 @pytest.mark.parametrize("wrapped", [lambda text: text, lambda text: {text: text}, lambda text: [text.encode()]])
-def test_no_secret_is_quoted(wrapped: Callable[[str], Any], caplog: pytest.LogCaptureFixture) -> None:
-    """When an index function returns a wrong value for a Secret, it should keep that value out of the log."""
+def test_invalid_index_value_is_not_quoted_in_the_error(
+    wrapped: Callable[[str], Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an index function returns the wrong type, such as a bare string instead of a list, the logged TypeError
+    should not quote the value, which could come from a Secret.
+    """
     data = index(lambda _: wrapped("planted"))
     data.put(good(obj("a")))
     assert "must return a list of strings" in caplog.text
@@ -735,7 +746,9 @@ async def test_event_without_a_key_makes_the_cache_incomplete():
 
 
 async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.MonkeyPatch):
-    """When objects change during a resync, it should not deliver their outdated states."""
+    """When objects are updated or deleted while a resync is in progress, handlers should receive those changes, and no
+    resync event with the objects' old states.
+    """
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
@@ -771,7 +784,9 @@ async def test_waiters_are_woken_and_cleaned_up():
 
 
 async def test_many_handlers_share_the_objects():
-    """When several handlers receive a change, it should give them all the stored object, without copies."""
+    """When several handlers are notified of the same change, each should receive the very Python object that is in the
+    cache, not a copy.
+    """
     bench = Bench()
     others = [bench.join(), bench.join()]
     await bench.relist(good(obj("a")))

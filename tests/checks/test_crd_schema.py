@@ -157,7 +157,9 @@ def test_malformed_crd_is_rejected(document: object, message: str) -> None:
 
 
 def test_missing_jsonschema_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When jsonschema is not installed, the error should say how to install it."""
+    """When `checks.schema(crd)` is called without the jsonschema package installed, it should raise an ImportError that
+    suggests `pip install 'kube-informer[schema]'`.
+    """
     monkeypatch.setitem(sys.modules, "jsonschema", None)
     with pytest.raises(ImportError, match=r"pip install 'kube-informer\[schema\]'"):
         checks.schema(crd(SPEC_SCHEMA))
@@ -186,7 +188,9 @@ JSON = st.recursive(
 
 @given(st.dictionaries(st.sampled_from([*SPEC_SCHEMA["properties"], "unknown"]), JSON, max_size=6))
 def test_any_json_is_validated_deterministically(spec: dict[str, object]) -> None:
-    """When a field holds arbitrary JSON, it should be validated deterministically and without an exception."""
+    """When `checks.schema` validates an object with random JSON in its `spec` against a CRD's schema, it should raise
+    no exception and report the same violations each time.
+    """
     first = list(EVERYTHING(obj(spec)))
     assert first == list(EVERYTHING(obj(copy.deepcopy(spec))))
     assert not [problem for problem in first if problem.path[:1] != ("spec",)]

@@ -40,8 +40,8 @@ def found(check: checks.FieldCheck, spec: object) -> list[tuple[str, str]]:
     ],
 )
 def test_field_path_is_parsed_into_steps(text, steps):
-    """When a check gets a field path such as `spec.groups[*].tenant`, it should split the path into `("spec", "groups",
-    None, "tenant")`, where None is the wildcard.
+    """When a field validator such as `checks.duration` is given the path `spec.groups[*].tenant`, it should split the
+    path into `("spec", "groups", None, "tenant")`, where None is the wildcard.
     """
     assert checks.duration(text).steps == steps
 
@@ -69,7 +69,9 @@ def test_field_path_is_parsed_into_steps(text, steps):
     ],
 )
 def test_malformed_field_path_is_rejected(text):
-    """When a field path is malformed, it should raise ValueError."""
+    """When the field validator `checks.duration` is given a malformed path such as `spec..a`, it should raise
+    ValueError.
+    """
     with pytest.raises(ValueError, match="not a valid field path"):
         checks.duration(text)
 
@@ -128,7 +130,7 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
         ({"limits": {"cpu": ""}, "drainTimeout": "x"}, [("spec.limits.cpu", '""'), ("spec.drainTimeout", '"x"')]),
     ],
 )
-def test_invalid_quantity_is_found_by_both_paths(spec, problems):
+def test_invalid_quantity_fails_both_single_and_combined_validation(spec, problems):
     """When a field has an invalid quantity such as "1GB", `checks.quantity` should report it. `Projection`, which runs
     all field checks at once for speed, should reject the object too.
     """
@@ -138,12 +140,16 @@ def test_invalid_quantity_is_found_by_both_paths(spec, problems):
 
 @pytest.mark.parametrize("text", [b"9007199254740993", b"2147483648", b"-0.0", b"1e400", b"1.000000009e+09"])
 def test_value_is_shown_exactly_as_it_was_sent(text):
-    """When an invalid value is a number, it should be reported with its original digits."""
+    """When `checks.duration` finds a JSON number such as `1e400` instead of a duration, its validation error should
+    quote the number exactly as it was written, without rounding or reformatting.
+    """
     assert found(checks.duration("spec.d"), b'{"d":%b}' % text) == [("spec.d", text.decode())]
 
 
 def test_values_stay_short_and_printable():
-    """When an invalid value is huge or unprintable, it should be truncated and escaped."""
+    """When `checks.duration` rejects a huge or unprintable value, its validation error should quote the value in fewer
+    than 200 printable ASCII characters.
+    """
     huge = obj({"d": "x" * (2 << 20)})
     number = obj(b'{"d":%b}' % (b"1" * 5000))
     odd = obj({"d": "\u202e\x00\n\U0001f600"})
@@ -164,8 +170,8 @@ def test_field_checks_compare_by_what_they_check():
 
 
 def test_custom_rule_reports_its_reason():
-    """When a user's validation function in a `FieldCheck` returns an error string, the report should include that
-    string and the check's description of valid values.
+    """When a user's own field validator, built with `checks.FieldCheck`, rejects a value, the error message should show
+    the field, the value, and the user's texts for the reason and the expected value.
     """
     check = checks.FieldCheck("spec.mode", lambda raw: None if raw == b'"Auto"' else "no mode", "Auto")
     assert [str(problem) for problem in check(obj({"mode": "x"}))] == ['spec.mode is "x": no mode (expected: Auto)']
@@ -312,8 +318,8 @@ FEW = 3
     st.lists(st.sampled_from([b"{}", b'{"other":1}', b'{"refesh":1}', b'{"refresh":null}', b"no JSON"]), max_size=20)
 )
 def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
-    """When a check names `spec.refresh`, no object has that field, and one of the first few objects has `spec.refesh`,
-    `MisspeltPaths` should report a likely typo.
+    """When a validator is configured for `spec.refresh`, but the objects have only the similar field `spec.refesh`, the
+    typo detector should report the mismatch. It looks for similar names only in the first few objects that it sees.
     """
     misspelt = MisspeltPaths([checks.duration("spec.refresh"), checks.duration("spec.nothing.like.it")])
     for spec in specs:
@@ -322,9 +328,9 @@ def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
     assert misspelt.names() == ({"spec.refresh": "refesh"} if expected else {})
 
 
-def test_optional_fields_are_looked_for_in_a_few_objects(monkeypatch: pytest.MonkeyPatch):
-    """When a check validates `spec.refresh` and none of 1,000 objects has that field, the typo detector
-    (`MisspeltPaths`) should search only the first few objects.
+def test_search_for_a_misspelled_field_stops_after_a_few_objects(monkeypatch: pytest.MonkeyPatch):
+    """When a validator is configured for `spec.refresh` and none of 1,000 objects has that field, only the first few
+    objects should be searched for a similarly spelled field that would indicate a typo.
     """
     searched: set[bytes] = set()
 

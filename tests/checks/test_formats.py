@@ -48,7 +48,7 @@ def test_duration_agrees_with_go(row):
 
 @pytest.mark.parametrize("text", ["0", "300ms", "-1.5h", "+5s", "1h30m", ".5s", "5.s", "1µs", "1μs"])
 def test_valid_duration_is_accepted(text):
-    """When a string is a Go duration, it should be accepted."""
+    """When the duration validator is given a Go duration such as "1h30m", it should accept the string."""
     assert formats.duration_rule(json.dumps(text).encode()) is None
 
 
@@ -56,7 +56,9 @@ def test_valid_duration_is_accepted(text):
     "raw", ['""', '"1"', '"1d"', '"1 h"', '"h"', '".s"', '"1e3s"', '"１m"', "1", "true", "[]", "{}", "null"]
 )
 def test_invalid_duration_is_rejected(raw):
-    """When a JSON value is not a Go duration string, it should be rejected."""
+    """When the duration validator is given a JSON value that is not a Go duration string, such as "1d" or the number 1,
+    it should reject the value.
+    """
     assert formats.duration_rule(raw.encode())
 
 
@@ -64,8 +66,10 @@ terms = st.tuples(st.integers(0, 10**6), st.text("0123456789", max_size=9), st.s
 
 
 @given(st.sampled_from(["", "-", "+"]), st.lists(terms, min_size=1, max_size=5))
-def test_duration_arithmetic_is_exact_to_the_rounding_of_each_term(sign, parts):
-    """When a duration has fractional terms, it should be accurate to one nanosecond per term."""
+def test_fractional_duration_is_accurate_to_a_nanosecond_per_component(sign, parts):
+    """When `parse_duration` parses a duration with decimal fractions, such as "1.5h2.25s", the result should be off by
+    at most one nanosecond for each component.
+    """
     text = sign + "".join(f"{whole}.{fraction}{unit}" for whole, fraction, unit in parts)
     exact = sum(Fraction(f"{whole}.{fraction or 0}") * NANOSECONDS[unit] for whole, fraction, unit in parts)
     try:
@@ -79,7 +83,9 @@ def test_duration_arithmetic_is_exact_to_the_rounding_of_each_term(sign, parts):
 
 @given(st.text(st.sampled_from("0123456789.+-hmsnuµμ dK\n\x00１e"), max_size=12))
 def test_duration_grammar_agrees_with_a_slow_reference(text):
-    """When a random string is parsed, it should be accepted exactly if it matches the reference grammar."""
+    """When `parse_duration` is given a random string, it should accept the string if and only if a regular expression
+    for Go's duration syntax matches it.
+    """
     one = r"(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:ns|us|µs|μs|ms|h|m|s)"
     good = re.fullmatch(rf"[+-]?(?:0|(?:{one})+)", text)
     assert (parsed(text) is not None) == bool(good)
@@ -115,7 +121,7 @@ def test_duration_grammar_agrees_with_a_slow_reference(text):
     ],
 )
 def test_valid_quantity_is_accepted(text):
-    """When a string is a Kubernetes quantity, it should be accepted."""
+    """When the quantity validator is given a Kubernetes quantity such as "100m" or "1Ki", it should accept the string."""
     assert formats.quantity_problem(text) is None
     assert formats.quantity_rule(json.dumps(text).encode()) is None
 
@@ -142,14 +148,16 @@ def test_valid_quantity_is_accepted(text):
     ],
 )
 def test_invalid_quantity_is_rejected(text):
-    """When a string is not a Kubernetes quantity, it should be rejected."""
+    """When the quantity validator is given a string that is not a Kubernetes quantity, such as "1GB" or "1 Gi", it
+    should reject the string.
+    """
     assert formats.quantity_problem(text)
 
 
 @pytest.mark.parametrize("text", ["+", "-", ".", "Ki", "-.m"])
-def test_quantity_without_digits_is_zero_to_go(text):
-    """When a quantity has no digits, such as "Ki" or "+", it should be accepted, because Go's ParseQuantity reads it as
-    zero.
+def test_quantity_without_digits_is_accepted(text):
+    """When the quantity validator is given a quantity without digits, such as "Ki" or "+", it should accept the string,
+    because Go's ParseQuantity reads it as zero.
     """
     assert formats.quantity_problem(text) is None
 
@@ -178,8 +186,10 @@ def test_json_quantity_follows_the_go_decoder(raw, good):
 
 
 @given(st.text(st.sampled_from("0123456789.+-eEinumkKMGTP x"), max_size=8))
-def test_every_quantity_of_the_published_pattern_is_accepted(text):
-    """When a string starts with a number, it should be accepted exactly if it matches the quantity pattern."""
+def test_quantity_validator_agrees_with_a_regular_expression(text):
+    """When the quantity validator is given a random string that starts with a number, it should accept the string if
+    and only if a regular expression for Kubernetes quantities matches it.
+    """
     pattern = r"(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?[0-9]+))?"
     if re.fullmatch(pattern, text):
         assert formats.quantity_problem(text) is None
@@ -250,7 +260,9 @@ def test_timestamp_follows_the_go_parser(text, good):
 
 @given(st.datetimes(timezones=st.timezones()))
 def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
-    """When `isoformat` writes a time with an offset in whole minutes, it should be accepted."""
+    """When the timestamp validator is given the output of `datetime.isoformat()` with a UTC offset in whole minutes, it
+    should accept the string as RFC 3339.
+    """
     text = moment.isoformat()
     if re.search(r"[+-]\d\d:\d\d$", text):  # offsets with seconds, of the time before time zones, are not RFC 3339
         assert formats.time_problem(text) is None
@@ -269,7 +281,8 @@ def test_rules_never_raise(raw):
 @pytest.mark.parametrize("kind", ["quantity", "time", "micro_time"])
 def test_rules_agree_with_recorded_server_responses(kind):
     """When the quantity, Time and MicroTime validators get strings that were once sent to real API servers, they should
-    accept exactly those that the servers accepted (1.36 for Time, otherwise 1.20).
+    accept exactly those that the servers accepted. The responses were recorded on Kubernetes 1.36 for Time, and on
+    Kubernetes 1.20 for the other two types.
     """
     said = json.loads((DATA / "server_formats.json").read_text())[kind]
     rule = {"quantity": formats.quantity_rule, "time": formats.time_rule, "micro_time": formats.micro_time_rule}[kind]

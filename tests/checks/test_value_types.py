@@ -54,8 +54,8 @@ def test_of_type_follows_the_go_decoder(name, good, bad):
     ],
 )
 def test_allowed_string_is_case_sensitive(check, types):
-    """When a check has `allow=["Never"]`, it should accept "Never", reject "never", and list "Never" among the expected
-    values.
+    """When a field validator such as `checks.duration` is given `allow=["Never"]`, it should accept "Never" but reject
+    "never", with an error that names "Never" as a valid value.
     """
     assert problems(check, {"a": "Never"}) == []
     (problem,) = problems(pickle.loads(pickle.dumps(check)), {"a": "never"})
@@ -73,7 +73,9 @@ def test_allowed_string_is_case_sensitive(check, types):
     ],
 )
 def test_of_type_rejects_invalid_arguments(arguments, error, says):
-    """When `checks.of_type` gets an invalid argument, such as "str" for "string", the error should say what to write."""
+    """When `checks.of_type` is given an invalid argument, it should raise an error that explains the correct usage. For
+    example, the error for the unknown type name "str" should list the valid type names.
+    """
     with pytest.raises(error, match=says):
         checks.of_type("spec.a", **arguments)
 
@@ -97,8 +99,8 @@ def test_required_field_is_reported_only_if_its_parent_exists():
     ],
 )
 def test_path_through_a_list_suggests_a_wildcard(claims, meant):
-    """When a check's path is `spec.claims.disks.size` but `claims` is a list of objects, the report should suggest
-    `spec.claims[*].disks.size` instead of a kubectl patch that replaces the list.
+    """When `checks.quantity("spec.claims.disks.size")` finds that `claims` is a list of objects, its validation error
+    should suggest the path `spec.claims[*].disks.size`, instead of a kubectl patch that would replace the list.
     """
     (problem,) = problems(checks.quantity("spec.claims.disks.size"), {"claims": claims})
     assert problem.no_command.rpartition(" ")[2] == meant

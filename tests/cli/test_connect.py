@@ -33,8 +33,8 @@ def config(path: Path, *contexts: str, current: str = "", server: str = "http://
 async def test_files_in_kubeconfig_variable_are_merged(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cli: Cli
 ) -> None:
-    """When KUBECONFIG lists one file with the cluster and another with a user's relative `tokenFile`, it should
-    connect.
+    """When KUBECONFIG lists one file with the cluster and another with the user, the CLI should merge them and connect.
+    A relative `tokenFile` should be resolved against the directory of the file that defines the user.
     """
     whole = json.loads(server.kubeconfig(tmp_path / "k").read_text())
     (tmp_path / "own").mkdir()
@@ -51,7 +51,9 @@ async def test_files_in_kubeconfig_variable_are_merged(
 
 
 async def test_namespace_defaults_to_that_of_the_context(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When no namespace is given, it should scan the namespace of the kubeconfig context."""
+    """When the `scan` command is run without `-n`, it should look for invalid objects only in the namespace of the
+    kubeconfig context.
+    """
     path = config(tmp_path / "k", "c", current="c", server=server.url)
     content = json.loads(path.read_text())
     content["clusters"][0]["cluster"]["server"] = server.url
@@ -69,7 +71,9 @@ async def test_namespace_defaults_to_that_of_the_context(server: FakeApiServer, 
 async def test_invalid_context_namespace_is_an_error_unless_overridden(
     server: FakeApiServer, cli: Cli, tmp_path: Path
 ) -> None:
-    """When the context's namespace is not a valid name, it should exit with 2 unless `-n` overrides it."""
+    """When the kubeconfig context has an invalid namespace name such as `team*`, the `scan` command should exit with 2,
+    unless `-n` overrides that namespace.
+    """
     content = json.loads(server.kubeconfig(tmp_path / "k").read_text())
     content["contexts"][0]["context"]["namespace"] = "team*"
     (tmp_path / "k").write_text(json.dumps(content))

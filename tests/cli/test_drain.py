@@ -109,13 +109,17 @@ def test_verbosity_level_is_not_parsed_as_a_node(flag: str, verbose: bool) -> No
 
 
 async def test_unsupported_leading_flag_is_named_without_its_value(server: Simulation, cli: Cli) -> None:
-    """When an unsupported flag such as `--token` precedes `drain`, it should name the flag but not its value."""
+    """When an unsupported flag precedes the subcommand, as in `--token s3cret drain n0`, the CLI should print an error
+    that names the flag but not its value.
+    """
     error = (await cli("--token", "s3cret", "drain", "n0")).error
     assert ("does not take --token" in error, "s3cret" in error, server.requests) == (True, False, []), error
 
 
 async def test_disable_eviction_bypasses_pdbs_with_a_warning(server: Simulation, cli: Cli) -> None:
-    """When `--disable-eviction` is given, it should delete a pod that a PDB protects and say that PDBs are bypassed."""
+    """When the `drain` command is run with `--disable-eviction`, it should delete a pod that a PDB protects, and warn
+    that PDBs are bypassed.
+    """
     server.budget("web", 0)
     server.pod("n0")
     assert ((await cli("drain", "n0", "--timeout=5m")).code, server.evicted) == (1, [])
@@ -182,7 +186,9 @@ async def test_parallel_and_critical_last_control_the_eviction_order(
 async def test_replicas_are_evicted_together_only_without_keep_one_ready(
     server: Simulation, cli: Cli, flags: list[str], together: bool
 ) -> None:
-    """When two replicas have no PDB, it should evict both at once only with `--keep-one-ready=false`."""
+    """When the `drain` command evicts both replicas of a workload that has no PDB, it should evict them one after the
+    other. With `--keep-one-ready=false`, it should evict both at once.
+    """
     for node in ("n0", "n1"):
         server.pod(node, stops_after=10)
     assert (await cli("drain", "n0", "n1", *flags)).code == 0
@@ -223,7 +229,9 @@ async def test_early_interrupt_reports_evictions_in_progress(
 
 
 async def test_sigterm_before_the_drain_changes_nothing(server: Simulation, cli: Cli) -> None:
-    """When SIGTERM arrives while it is listing the nodes, it should exit with 143 and change nothing."""
+    """When the `drain` command receives SIGTERM while it is still listing the nodes, it should exit with 143 and change
+    nothing in the cluster.
+    """
     server.faults.add(match("list", NODES), faults.NoAnswer())
     server.later(1, signal.raise_signal, signal.SIGTERM)
     version = server.resource_version
@@ -284,7 +292,9 @@ async def test_missing_flag_is_named_and_nothing_is_evicted(server: Simulation, 
 async def test_previously_cordoned_node_gets_no_uncordon_advice(
     server: Simulation, cli: Cli, words: list[str], advice: list[str]
 ) -> None:
-    """When an administrator has cordoned a node and the drain fails, it should not advise to uncordon that node."""
+    """When the `drain` command fails, it should suggest `kubectl uncordon` only for the nodes that it cordoned itself,
+    and not for a node that was already cordoned.
+    """
     for node in ("n0", "n1"):
         server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}, "spec": {"unschedulable": node == "n1"}})
         server.pod(node, owner="")
@@ -328,16 +338,16 @@ async def test_unknown_node_fails_before_any_change(server: Simulation, cli: Cli
 
 
 async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> None:
-    """When the initial GETs of the nodes hang, it should still exit after `--timeout`."""
+    """When the initial GET requests for the nodes hang, `drain --timeout=5s` should still exit with an error after 5 s."""
     server.faults.add(match("get", NODES), faults.NoAnswer(), times=2)
     outcome = await cli("drain", "n0", "n1", "--timeout=5s")
     assert (outcome.code, server.elapsed, server.cordoned("n0")) == (1, 5, False)
     assert "error: n0: time is up" in outcome.err
 
 
-async def test_last_and_volume_flags_are_honoured(server: Simulation, cli: Cli) -> None:
-    """When `drain` gets `--last app=storage`, it should evict the pods with that label after all others. With
-    `--volume-timeout=9s`, it should stop waiting for volumes to detach after 9 s and print a warning.
+async def test_flags_control_eviction_order_and_the_wait_for_volumes(server: Simulation, cli: Cli) -> None:
+    """When the `drain` command is run with `--last app=storage --volume-timeout=9s`, it should evict the storage pod
+    last. If that pod's volume is still attached after 9 s, the command should succeed with a warning.
     """
     storage, web = server.pod("n0", "storage", detaches_after=900), server.pod("n0")
     outcome = await cli("drain", "n0", "--last", "app=storage", "--volume-timeout=9s")
@@ -348,7 +358,9 @@ async def test_last_and_volume_flags_are_honoured(server: Simulation, cli: Cli) 
 
 @pytest.mark.parametrize("flag", ["--dry-run", "--dry-run=client", "--dry-run=server"])
 async def test_dry_run_changes_nothing(server: Simulation, cli: Cli, flag: str) -> None:
-    """When `--dry-run` is given, it should change nothing, and fail if a pod would need `--force`."""
+    """When the `drain` command is run with `--dry-run`, it should print the pods that it would evict and change
+    nothing. It should exit with 1 if a pod would need `--force`.
+    """
     server.pod("n0")
     server.pod("n1", owner="")
     version = server.resource_version
@@ -488,7 +500,9 @@ async def test_interrupt_restores_the_terminal_and_lists_cordoned_nodes(
 
 
 async def test_dry_run_names_a_missing_node(server: Simulation, cli: Cli) -> None:
-    """When one of several nodes in a dry run does not exist, it should name that node."""
+    """When `drain --dry-run=server` is given two nodes and one does not exist, the command should name the missing node
+    in an error and exit with 1.
+    """
     outcome = await cli("drain", "n0", "n9", "--dry-run=server")
     assert (outcome.code, outcome.err.count("error: n9: the node does not exist")) == (1, 1)
 

@@ -46,7 +46,9 @@ async def test_plural_singular_kind_and_qualified_names_resolve(server: FakeApiS
 
 
 async def test_scope_comes_from_discovery(server: FakeApiServer) -> None:
-    """When discovery says that a resource is cluster-scoped, it should resolve it as not namespaced."""
+    """When the CLI resolves a resource name such as `node`, it should learn from API discovery whether the resource is
+    namespaced or cluster-scoped.
+    """
     async with server.api_client() as api:
         assert not (await resolve(api, "node")).namespaced
         assert await resolve(api, "pods.v1") == PODS
@@ -110,7 +112,9 @@ async def test_kind_is_found_in_a_non_preferred_version(server: FakeApiServer) -
 
 
 async def test_unavailable_api_group_does_not_block_the_others(server: FakeApiServer) -> None:
-    """When discovery of one API group fails, it should use the others, and name the failed group if nothing matches."""
+    """When discovery of one API group fails with 503, the CLI should still resolve resource names in the other groups.
+    If a name is not found, the error should mention the unavailable group.
+    """
     server.add_resource(METRICS)
     down = match(when=lambda request: request.path == "/apis/metrics.k8s.io/v1beta1")
     server.faults.add(down, faults.status_answer(503, "ServiceUnavailable", "down"), times=None)
@@ -121,7 +125,9 @@ async def test_unavailable_api_group_does_not_block_the_others(server: FakeApiSe
 
 
 async def test_groups_come_from_crds_without_root_discovery(server: FakeApiServer) -> None:
-    """When `/api` and `/apis` return 404, it should find the API groups by listing CRDs."""
+    """When `/api` and `/apis` return 404, the CLI should still resolve a resource name such as `nodepool`, by listing
+    CRDs to find the API groups.
+    """
     server.create(CRDS, {"metadata": {"name": "nodepools.hypershift.openshift.io"}, "spec": {"group": NODEPOOLS.group}})
     nothing = match(when=lambda request: request.path in {"/api", "/apis"})
     server.faults.add(nothing, faults.Answer(404, "404 page not found", content_type="text/plain"), times=None)
@@ -149,7 +155,9 @@ async def test_groups_come_from_crds_without_root_discovery(server: FakeApiServe
     ],
 )
 async def test_unknown_name_gets_a_suggestion(server: FakeApiServer, name: str, message: str) -> None:
-    """When a name is unknown or malformed, it should say so, and suggest a similar resource if there is one."""
+    """When the CLI is given an unknown or malformed resource name, it should report an error and suggest a similar
+    resource if there is one, such as `nodepools` for `nodepolls`.
+    """
     async with server.api_client() as api:
         with pytest.raises(CommandError) as error:
             await resolve(api, name)
@@ -157,7 +165,9 @@ async def test_unknown_name_gets_a_suggestion(server: FakeApiServer, name: str, 
 
 
 async def test_resource_without_the_list_verb_is_rejected(server: FakeApiServer) -> None:
-    """When discovery shows no `list` verb for a resource, it should raise an error that says so."""
+    """When the CLI is given a resource that has no `list` verb in API discovery, it should report that the server does
+    not support listing that resource.
+    """
     document(server, {"name": "reviews", "kind": "Review", "verbs": ["create"]})
     async with server.api_client() as api:
         with pytest.raises(CommandError, match="the server does not support the verb 'list' for it"):
@@ -175,7 +185,9 @@ async def test_resource_without_the_list_verb_is_rejected(server: FakeApiServer)
     ids=str,
 )
 async def test_malformed_discovery_documents_match_nothing(server: FakeApiServer, body: object) -> None:
-    """When discovery documents are malformed, it should report an unknown kind instead of crashing."""
+    """When `/api` and `/apis` return malformed discovery documents, the CLI should report the requested resource as
+    unknown instead of crashing.
+    """
     server.faults.add(
         match(when=lambda request: request.path in {"/api", "/apis"}), faults.Answer(200, body), times=None
     )
@@ -186,7 +198,9 @@ async def test_malformed_discovery_documents_match_nothing(server: FakeApiServer
 
 @pytest.mark.parametrize("code", [401, 403, 500])
 async def test_discovery_errors_propagate(server: FakeApiServer, code: int) -> None:
-    """When discovery gets a 401, 403 or 500, it should raise that ApiError instead of reporting an unknown resource."""
+    """When the CLI looks up a resource name and API discovery returns 401, 403 or 500, the lookup should raise that
+    ApiError instead of claiming that the resource does not exist.
+    """
     server.faults.add(match(), faults.status_answer(code, "Reason", "no"), times=None)
     async with server.api_client() as api:
         for name in ("nodepools", "nodepools.hypershift.openshift.io", str(NODEPOOLS)):
@@ -196,7 +210,9 @@ async def test_discovery_errors_propagate(server: FakeApiServer, code: int) -> N
 
 
 async def test_preferred_version_is_chosen(server: FakeApiServer) -> None:
-    """When a group has several versions, it should use the preferred version, even if that is not listed first."""
+    """When the CLI resolves a resource name without a version, such as `jobs.batch`, it should choose the API group's
+    preferred version, even if discovery lists another version first.
+    """
     later = Resource("batch", "v2", "jobs", kind="Job")
     server.add_resource(NEW)
     server.add_resource(later)

@@ -71,8 +71,8 @@ PLACE = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties"
 def test_cel_rule_is_added_at_the_deepest_schema_node(
     spec: dict[str, Any], check: str, place: str | None, rule: str | None
 ) -> None:
-    """When a check such as `quantity:spec.a` is translated to a CEL rule, the generated CRD patch should add the rule
-    to `x-kubernetes-validations` as close to the checked field as the schema allows.
+    """When the CLI turns a requirement such as "`spec.a` must be a quantity" into a CRD patch, the patch should add a
+    CEL rule as close to that field as the schema allows.
     """
     if place is None:
         with pytest.raises(CommandError, match="CEL cannot name"):
@@ -111,8 +111,9 @@ def test_rule_is_appended_unless_it_is_redundant() -> None:
 
 
 def test_policy_admits_absent_null_and_unchanged_values() -> None:
-    """When `scan --print-rules` generates a ValidatingAdmissionPolicy, the policy should admit a field that is absent,
-    null or unchanged by an update. It should also cover list items and the status subresource.
+    """When the CLI generates a ValidatingAdmissionPolicy that rejects invalid quantities in given fields, the policy
+    should admit a field that is absent, null or unchanged by an update. It should validate every item of a list, and
+    match writes to the status subresource too.
     """
     made = make(
         {"a": {"type": "array", "items": {"type": "object", "properties": {"b": TEXT | {"nullable": True}}}}},
@@ -147,8 +148,9 @@ def test_policy_admits_absent_null_and_unchanged_values() -> None:
     ids=["dash", "underscores", "keyword", "map"],
 )
 def test_policy_does_not_escape_field_names(spec: dict[str, Any], check: str, present: str, value: str) -> None:
-    """When a checked field has a name like `drain-timeout`, the generated ValidatingAdmissionPolicy should use
-    `spec['drain-timeout']`. The escaped form of CRD rules, `drain__dash__timeout`, would never match there.
+    """When the CLI generates a ValidatingAdmissionPolicy for a field named `drain-timeout`, the CEL expression should
+    use `spec['drain-timeout']`. The escaped form used in CRD rules, `drain__dash__timeout`, would never match in a
+    policy.
     """
     (rule,) = (one["expression"] for one in make(spec, f"quantity:{check}").policy["spec"]["validations"])
     unchanged, _, judged = rule.partition(") || ")
@@ -177,7 +179,9 @@ def test_check_that_does_not_fit_the_schema_is_rejected(spec: dict[str, Any], ch
 
 
 def test_version_missing_from_the_crd_is_rejected() -> None:
-    """When the CRD lacks the requested version, it should raise an error that names the version."""
+    """When the CLI is asked to generate CEL rules for version v2 of a resource whose CRD has no v2, it should raise an
+    error that names that version.
+    """
     with pytest.raises(CommandError, match="no schema of version v2"):
         rules.make([parse_check("duration:spec.a")], Resource("example.test", "v2", "widgets"), crd({}))
 
@@ -202,8 +206,9 @@ def test_field_names_are_escaped_for_cel(name: str, escaped: str) -> None:
 
 @pytest.mark.parametrize(("check", "version"), [("quantity:spec.a", "1.29"), ("quantity:spec.many[*]", "1.25")])
 def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -> None:
-    """When the generated CRD validation rules need a newer Kubernetes version (1.29 for `isQuantity`), the output
-    should name that version. A rule that appears only in the ValidatingAdmissionPolicy should not raise that minimum.
+    """When `scan --print-rules` prints CEL rules for a CRD, it should state the minimum Kubernetes version for them,
+    such as 1.29 for `isQuantity`. The command also prints a ValidatingAdmissionPolicy, whose rules should not affect
+    that minimum.
     """
     asked = [parse_check("duration:spec.a"), parse_check(check)]
     text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
@@ -220,9 +225,9 @@ def test_every_check_has_a_rule_with_a_known_minimum_version(kind: str) -> None:
     assert called <= cel.FUNCTIONS.keys(), "add the new function to FUNCTIONS in informer/cli/cel.py"
 
 
-def test_notes_stay_comments() -> None:
-    """When a YAML comment in the output of `--print-rules` quotes a field name that contains a line break, the rest of
-    the name should not escape the comment and become another YAML document.
+def test_line_break_in_a_field_name_cannot_escape_a_yaml_comment() -> None:
+    """When the CLI prints generated validation rules as YAML and a comment quotes a field name with a line break, the
+    rest of that name should not become an extra YAML document.
     """
     asked = [parse_check("duration:spec.a"), parse_check('duration:spec["x\\nkind: Pod"]')]
     assert len(kube_yaml.load_all(rules.text(asked, RESOURCE, crd({"a": TEXT})))) == 2

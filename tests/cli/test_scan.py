@@ -25,7 +25,7 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 
 
 async def test_valid_objects_exit_with_0(server: FakeApiServer, cli: Cli) -> None:
-    """When all objects are valid, it should print how many it scanned and exit with 0."""
+    """When the `scan` command finds no invalid object, it should print how many objects it scanned and exit with 0."""
     server.create(NODEPOOLS, pool("a"))
     server.create(NODEPOOLS, pool("b", namespace="elsewhere"))
     found = await cli("scan", "nodepools", "-A", *CHECK)
@@ -37,7 +37,9 @@ async def test_valid_objects_exit_with_0(server: FakeApiServer, cli: Cli) -> Non
 
 
 async def test_invalid_objects_are_listed_with_fix_commands(server: FakeApiServer, cli: Cli) -> None:
-    """When objects are invalid, it should list each with its field, value, reason and fix command, and exit with 1."""
+    """When the `scan` command finds invalid objects, it should list each with the field, the value and the reason, and
+    exit with 1. It should also print a kubectl command for correcting each object.
+    """
     server.create(NODEPOOLS, pool("good"))
     server.create(NODEPOOLS, pool("bad", "1"))
     server.create(NODEPOOLS, pool("dying", "", finalizers=["a/b"]))
@@ -58,7 +60,9 @@ async def test_invalid_objects_are_listed_with_fix_commands(server: FakeApiServe
 
 @pytest.mark.parametrize("output", ["json", "yaml"])
 async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServer, cli: Cli, output: str) -> None:
-    """When `-o json` or `-o yaml` is given, it should print the whole report in that format and nothing else."""
+    """When the `scan` command is run with `-o json` or `-o yaml`, it should print only one document, which says what
+    was scanned and describes each invalid object.
+    """
     server.create(NODEPOOLS, pool("good"))
     server.create(NODEPOOLS, pool("bad", "1", finalizers=["a/b", "c/d"]))
     found = await cli("scan", "nodepools", "-n", "clusters", *CHECK, "-o", output)
@@ -108,7 +112,9 @@ async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServ
 async def test_namespace_and_selectors_limit_the_scan(
     server: FakeApiServer, cli: Cli, options: tuple[str, ...], names: list[str]
 ) -> None:
-    """When a namespace or selector is given, it should scan only the matching objects."""
+    """When the `scan` command is given a namespace, a label selector or a field selector, it should report only the
+    invalid objects that match.
+    """
     server.create(NODEPOOLS, pool("a", "1"))
     server.create(NODEPOOLS, pool("b", "1", labels={"team": "x"}))
     server.create(NODEPOOLS, pool("in-default", "1", "default"))
@@ -170,7 +176,9 @@ async def test_namespace_is_ignored_for_a_cluster_scoped_resource(server: FakeAp
 
 
 async def test_invalid_utf8_and_nameless_items_are_found_without_checks(server: FakeApiServer, cli: Cli) -> None:
-    """When an object has invalid UTF-8 or no name, it should report that even without a `--check`."""
+    """When a LIST response contains an object with invalid UTF-8 and another without a name, the `scan` command should
+    report both, even if no field validation was requested with `--check`.
+    """
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"default","uid":"u"},"spec":"\xff"}')
     server.put_raw(PODS, "b", b'{"metadata":null}')
     found = await cli("scan", "pods", "-A")
@@ -182,7 +190,9 @@ async def test_invalid_utf8_and_nameless_items_are_found_without_checks(server: 
 
 
 async def test_nameless_item_alone_exits_with_1(server: FakeApiServer, cli: Cli) -> None:
-    """When the only problem is an item without a name, it should report that item and exit with 1."""
+    """When the only problem in a LIST response is an object without `metadata.name`, the `scan` command should say that
+    one item could not be checked, and exit with 1.
+    """
     server.put_raw(PODS, "b", b'{"metadata":null}')
     found = await cli("scan", "pods", "-A")
     assert found.code == 1
@@ -213,7 +223,9 @@ async def test_field_that_no_object_has_gets_a_spelling_note(server: FakeApiServ
 
 
 async def test_expired_continue_token_restarts_the_scan(server: FakeApiServer, cli: Cli) -> None:
-    """When a continue token expires, it should restart the list and count every object once."""
+    """When a continue token expires during a paginated LIST, the `scan` command should restart the LIST and count each
+    object only once.
+    """
     for number in range(1200):
         server.create(NODEPOOLS, pool(f"p-{number}", "1" if number % 100 == 7 else "1h"))
     server.faults.add(
@@ -227,7 +239,9 @@ async def test_expired_continue_token_restarts_the_scan(server: FakeApiServer, c
 
 
 async def test_crd_schema_reports_violations_and_unchecked_rules(server: FakeApiServer, cli: Cli) -> None:
-    """When `--crd-schema` is given, it should report schema violations and name the CEL rules that it did not evaluate."""
+    """When the `scan` command is run with `--crd-schema`, it should report the fields that violate the CRD's schema,
+    and note which CEL rules it did not evaluate.
+    """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 5, "replicas": "3"}})
     found = await cli("scan", "nodepools", "--crd-schema", "-o", "json")
@@ -268,8 +282,8 @@ async def test_clean_result_names_the_validators(
     arguments: tuple[str, ...],
     by: str,
 ) -> None:
-    """When `scan` finds no invalid object, its summary should say what was applied, for example "validated with 1 check
-    and the schema of the CRD".
+    """When the `scan` command finds no invalid object, its summary should say how the objects were validated, for
+    example "validated with the schema of the CRD".
     """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("a"))
@@ -281,7 +295,9 @@ async def test_clean_result_names_the_validators(
 
 @pytest.mark.parametrize("command", ["scan", "watch"])
 async def test_errors_name_the_cluster(server: FakeApiServer, cli: Cli, command: str) -> None:
-    """When a kind or CRD is missing, or a list is forbidden, it should name the server and context in the error."""
+    """When the `scan` or `watch` command fails because a kind or CRD is missing or a LIST is forbidden, its error
+    should name the server's URL and the kubeconfig context.
+    """
     cluster = f"{server.url} (context fake)"
     assert (await cli(command, "zebra")).error.startswith(f"{cluster} has no kind called zebra; ")
     assert (await cli(command, "zebras.v1.example.test")).error.startswith(f"{cluster} has no zebras in ")
@@ -291,7 +307,9 @@ async def test_errors_name_the_cluster(server: FakeApiServer, cli: Cli, command:
 
 
 async def test_crd_file_replaces_the_crd_of_the_cluster(server: FakeApiServer, cli: Cli, tmp_path: Path) -> None:
-    """When `--crd-file` is given, it should validate against that file and not list the cluster's CRDs."""
+    """When the `scan` command is run with `--crd-file`, it should validate the cluster's objects against the CRD in
+    that file, without listing the cluster's CRDs.
+    """
     server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 5}})
     file = tmp_path / "crd.yaml"
     file.write_text(f"kind: Other\n---\n{yaml.safe_dump(CRD)}")
@@ -322,7 +340,9 @@ async def test_crd_file_replaces_the_crd_of_the_cluster(server: FakeApiServer, c
 async def test_unusable_crd_file_is_a_one_line_error(
     cli: Cli, tmp_path: Path, content: str | None, message: str
 ) -> None:
-    """When `--crd-file` is unreadable or has no schema for the resource, it should print a one-line error."""
+    """When the file passed to `scan --crd-file` is unreadable or has no schema for the scanned resource, the command
+    should print a one-line error.
+    """
     file = tmp_path / "crd.yaml"
     if content is not None:
         file.write_text(content)
@@ -330,7 +350,9 @@ async def test_unusable_crd_file_is_a_one_line_error(
 
 
 async def test_crd_schema_without_a_crd_is_an_error(cli: Cli) -> None:
-    """When `--crd-schema` finds no CRD, it should print a one-line error, which suggests `--check` for a built-in kind."""
+    """When `scan --crd-schema` is run for a resource that has no CRD, it should print a one-line error. For a built-in
+    kind, the error should suggest validating individual fields with `--check` instead.
+    """
     assert (
         "has no CRD; name each field to check instead, as in --check quantity:spec.size"
         in (await cli("scan", "pods", "--crd-schema")).error
@@ -356,7 +378,9 @@ async def test_crd_schema_without_a_crd_is_an_error(cli: Cli) -> None:
 async def test_failed_list_is_a_one_line_error(
     server: FakeApiServer, cli: Cli, fault: faults.Fault, message: str
 ) -> None:
-    """When the list is rejected, malformed, truncated or never returns, it should explain that in one printable line."""
+    """When the `scan` command's LIST request is rejected, hangs or gets a malformed response, the command should
+    explain the failure in one line without control characters.
+    """
     server.create(NODEPOOLS, pool("a"))
     server.faults.add(match("list", NODEPOOLS), fault, times=None)
     error = (await cli("scan", "nodepools", "-A", *CHECK)).error
@@ -398,7 +422,9 @@ async def test_usage_error_exits_with_2_and_one_line(cli: Cli, arguments: tuple[
 
 
 async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServer, cli: Cli) -> None:
-    """When `--print-rules` is given, it should print a CRD patch and a ValidatingAdmissionPolicy, and scan nothing."""
+    """When `scan --check duration:FIELD` is run with `--print-rules`, it should list no objects, and instead print a
+    CRD patch and a ValidatingAdmissionPolicy that require a valid duration in that field.
+    """
     server.create(CRDS, CRD)
     found = await cli("scan", "nodepools", *CHECK, "--print-rules")
     assert (found.code, found.err, server.lists(NODEPOOLS)) == (0, "", [])
@@ -460,7 +486,9 @@ async def test_matching_crd_is_selected_from_a_bundle(
 @pytest.mark.long
 @pytest.mark.parametrize("given", ["200", "3m20s"])
 async def test_request_timeout_allows_a_slow_list(server: FakeApiServer, cli: Cli, given: str) -> None:
-    """When a list times out, it should suggest `--request-timeout`, which accepts seconds or a duration."""
+    """When a LIST takes 199 s, the `scan` and `watch` commands should succeed with a `--request-timeout` of `200` or
+    `3m20s`. Without that flag, `scan` should time out and suggest it.
+    """
     server.create(NODEPOOLS, {"metadata": {"name": "slow"}})
     server.faults.add(match("list", NODEPOOLS), faults.Delay(199), times=None)
     assert "raise --request-timeout" in (await cli("scan", "nodepools")).error
@@ -470,7 +498,9 @@ async def test_request_timeout_allows_a_slow_list(server: FakeApiServer, cli: Cl
 
 @pytest.mark.parametrize("given", ["0", "10ms", "nan", "inf", "soon"])
 def test_invalid_request_timeout_is_rejected(given: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """When `--request-timeout` is too short or not a finite duration, it should exit with 2 and show valid examples."""
+    """When the `scan` command is given a `--request-timeout` that is too short or not a finite duration, it should exit
+    with 2 and show examples of valid values.
+    """
     with pytest.raises(SystemExit, match="2"):
         parse(["scan", "nodepools", "--request-timeout", given])
     assert "such as 300 or 5m" in capsys.readouterr().err
@@ -491,7 +521,8 @@ async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, 
 
 async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiServer, cli: Cli) -> None:
     """When `scan --crd-schema` finds no invalid object, it should name the fields whose content the schema does not
-    constrain, and suggest `--error` or a stricter `--crd-file`.
+    constrain. It should suggest passing a controller's error message with `--error`, or a stricter CRD with
+    `--crd-file`.
     """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("bad", "1"))
@@ -501,9 +532,9 @@ async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiS
     assert "with --error, or a stricter CRD with --crd-file" in found.err
 
 
-async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServer, cli: Cli) -> None:
-    """When an object has two invalid quantities, such as `10GB` and `1TB`, `scan` should tell the user to set VALUE1
-    and VALUE2 for the suggested patch command, without guessing the correct values.
+async def test_suggested_fix_asks_the_user_for_the_correct_values(server: FakeApiServer, cli: Cli) -> None:
+    """When the `scan` command suggests a kubectl patch for two invalid quantities, it should ask the user to put the
+    correct values in the shell variables VALUE1 and VALUE2, instead of guessing them.
     """
     server.create(NODEPOOLS, pool("bad") | {"spec": {"sizes": ["10GB", "1TB"]}})
     found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
@@ -511,9 +542,10 @@ async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServ
     assert "10Gi for bytes" in found.out
 
 
-async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -> None:
-    """When a field must be a string but holds a number, `scan` should suggest `kubectl edit` in its table output, and
-    still give a `kubectl patch` command in its JSON output.
+async def test_kubectl_edit_is_suggested_for_a_field_that_must_be_a_string(server: FakeApiServer, cli: Cli) -> None:
+    """When a field must be a string but holds a number, the `scan` command should suggest `kubectl edit`, because
+    patching in an arbitrary string needs unwieldy escaping. The JSON output is meant for scripts, so it should still
+    contain a `kubectl patch` command.
     """
     server.create(NODEPOOLS, pool("bad", 5))
     arguments = ("scan", "nodepools", "-A", "--check", "string:spec.nodeDrainTimeout")
@@ -528,8 +560,9 @@ async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -
 async def test_required_check_works_without_openapi(
     server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault
 ) -> None:
-    """When the server's OpenAPI document hangs or is forbidden, `scan --check required:FIELD` should still report
-    within 10 s that the field is missing and that "a value" was expected.
+    """When the request for the server's OpenAPI document hangs or is forbidden, `scan --check required:FIELD` should
+    still report a missing field within 10 s. The field's type is then unknown, so the report says only that "a value"
+    was expected.
     """
     server.create(NODEPOOLS, pool("a", labels={"tier": "web"}))
     server.faults.add(match(when=lambda request: request.path.startswith("/openapi/")), fault)

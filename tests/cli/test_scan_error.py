@@ -213,9 +213,9 @@ async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApi
     assert (after.code, after.json["bad"]) == (0, [])
 
 
-async def test_no_error_matches_the_valid_objects_of_any_case(server: FakeApiServer, cli: Cli) -> None:
-    """When the cluster contains only valid objects, `scan --error` should report no object as invalid for any of the
-    sample decode errors in `CASES`.
+async def test_valid_objects_are_not_blamed_for_any_sample_error(server: FakeApiServer, cli: Cli) -> None:
+    """When `scan --error` searches for the object that caused a decode error, but all objects are valid, it should
+    report none as invalid. The test tries each of this file's sample errors.
     """
     chance = random.Random(7)
     server.add_resource(SHOPS)
@@ -267,8 +267,9 @@ async def test_no_error_matches_the_valid_objects_of_any_case(server: FakeApiSer
 async def test_inconclusive_match_is_reported_as_possible(
     server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str
 ) -> None:
-    """When an object matches a logged decode error but may still be valid (for example, `1w` in a field that may not be
-    a duration), `scan --error` should list the object only as a possible cause and suggest no patch.
+    """When `scan --error` finds a value that could explain a decode error but might be valid, it should list the object
+    only as a possible cause and suggest no patch. For example, `1w` is wrong only if its field is meant to hold a Go
+    duration.
     """
     for number, spec in enumerate(specs):
         create(server, f"p{number}", spec)
@@ -281,8 +282,9 @@ async def test_inconclusive_match_is_reported_as_possible(
 
 
 async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServer, cli: Cli) -> None:
-    """When a Go unmarshal error gives only `spec` as the field path, `scan --error` should list matching objects only
-    as possible causes and suggest no `--check`.
+    """When `scan --error` is given a Go unmarshal error about a number somewhere in `spec`, it should list an object
+    with a numeric field only as a possible cause. The exact field is unknown, so it should suggest no command to
+    validate that field.
     """
     for number in range(3):
         create(server, f"good-{number}", {"profile": "demo"})
@@ -295,9 +297,9 @@ async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServe
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
-    """When two API groups define NodePool and a logged Go error says that `spec.size` must be an integer, `scan
-    --error` should consult the CRDs. A NodePool whose own CRD declares `spec.size` a string should not be reported as
-    invalid.
+    """When `scan --error` is given a decode error saying that a NodePool's `spec.size` must be an integer, and two API
+    groups define NodePool, it should consult their CRDs. A NodePool whose CRD declares that field a string should not
+    be reported as invalid.
     """
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
@@ -313,8 +315,8 @@ async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApi
 async def test_progress_is_shown_only_on_a_terminal(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `scan --error` searches several resources, it should show a progress line such as "2 of 2: shops..." only if
-    stderr is a terminal, and erase the line at the end.
+    """When `scan --error` searches several resources for the cause of a decode error, it should show a progress line
+    only if stderr is a terminal, and erase that line at the end.
     """
     server.add_resource(SHOPS)
     assert "\r" not in (await cli("scan", "--error", WEEK)).err
@@ -356,8 +358,8 @@ async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer
 async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When 30 objects match a decode error and `scan --error` keeps a sample of only 10 for its analysis, it should
-    still report all 30 as invalid.
+    """When `scan --error` is given a decode error about the duration "1w" and 30 objects contain that value, it should
+    report all 30. The limit on how many objects it samples for its analysis, 10 here, should not truncate the result.
     """
     monkeypatch.setattr(survey, "_SAMPLE", 10)
     for number in range(90):
@@ -367,8 +369,8 @@ async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
 
 
 async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When listing one custom resource is forbidden and no other resource has a match, `scan --error` should name the
-    forbidden resource and exit with 2.
+    """When `scan --error` finds no object that explains a decode error, but was forbidden to list one custom resource,
+    it should name that resource and exit with 2.
     """
     server.add_resource(SHOPS)
     server.faults.add(match(verb="list", resource=SHOPS), faults.status_answer(403, "Forbidden", "no"), times=None)
@@ -381,8 +383,8 @@ async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServe
 
 
 async def test_secret_values_are_not_printed(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` finds an invalid value in one Secret, it should not print the values that other Secrets have
-    in the same field.
+    """When `scan --error` traces a decode error to one Secret, it should not print the data of other Secrets, although
+    it compares the same field across objects to decide which value is invalid.
     """
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
@@ -413,8 +415,8 @@ async def test_unusable_error_argument_exits_with_2_and_a_hint(cli: Cli, argumen
 
 
 async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServer, cli: Cli) -> None:
-    """When a log has "connection refused" for Shops followed by a decode error for NodePools, `scan --error` should
-    search only NodePools.
+    """When a controller log passed to `scan --error` has "connection refused" for one kind and a decode error for
+    another, the command should search only the second kind for invalid objects.
     """
     server.add_resource(SHOPS)
     create(server, "good", {"timeout": "1w"}, SHOPS)
@@ -467,8 +469,9 @@ async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
 
 
 async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeApiServer, cli: Cli) -> None:
-    """When the value `1w` from a duration error is found in a field that the CRD describes as "The name of the
-    account", `scan --error` should list the object only as a possible cause.
+    """When `scan --error` is given an error about the invalid duration "1w" and finds that value in a field that the
+    CRD describes as a name, it should not call the object invalid. It should list the object only as a possible cause
+    of the error.
     """
     server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
     create(server, "a", {"account": "1w"})
@@ -501,8 +504,9 @@ async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
 
 
 async def test_python_client_error_gets_a_command_that_finds_the_object(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` gets the Python client's error "Invalid value for `containers`, must not be `None`", it
-    should say that nothing was searched, and print another command that finds the object.
+    """When `scan --error` is given the Python client's "Invalid value for `containers`, must not be `None`", a format
+    that it cannot analyze, it should fail and suggest another command. That command should find a pod that lacks
+    `spec.containers`.
     """
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
     said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error

@@ -51,8 +51,8 @@ async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], l
     ],
 )
 async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str) -> None:
-    """When a decode error names no kind but the rest of its log record names a served resource, as in `resource=shops`,
-    `scan --error` should attribute the error to that resource.
+    """When `scan --error` is given a log entry whose decode error names no kind, it should take the kind from the rest
+    of the entry, such as `resource=shops`, and find the invalid object.
     """
     assert await scan(cli, log) == (["Shop"], ["shop spec.timeout"])
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
@@ -75,8 +75,8 @@ async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str)
     ],
 )
 async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) -> None:
-    """When a resource name near a decode error is unknown, ambiguous, used as an ordinary word or in another log
-    record, `scan --error` should not attribute the error to that resource.
+    """When a log passed to `scan --error` does not clearly link a resource name to its decode error, the command should
+    leave the error's kind unknown. For example, the name may appear only in a different log entry.
     """
     assert await scan(cli, log) == ([None], [])
 
@@ -86,8 +86,8 @@ async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) ->
 )
 @pytest.mark.parametrize("order", [1, -1])
 async def test_same_error_for_two_kinds_searches_both(cli: Cli, other: str, order: int) -> None:
-    """When a log repeats the same decode error for Shops and for NodePools, `scan --error` should search both resources
-    and report each invalid object once.
+    """When a controller log passed to `scan --error` repeats the same decode error for two custom resources, the
+    command should search both for invalid objects and report each object once.
     """
     kinds, bad = await scan(cli, "\n".join([f"INFO shops.shop.test: {FAILED}", other][::order] * 2))
     assert (sorted(map(str, kinds)), sorted(bad)) == (["NodePool", "Shop"], ["pool spec.timeout", "shop spec.timeout"])
@@ -95,8 +95,8 @@ async def test_same_error_for_two_kinds_searches_both(cli: Cli, other: str, orde
 
 @pytest.mark.parametrize("before", ['WARN kube_client::client: {"kind":"PodList","items":[]}\nINFO', "INFO pods:"])
 async def test_built_in_kind_is_searched_when_the_log_names_it(server: FakeApiServer, cli: Cli, before: str) -> None:
-    """When the log around a decode error names a built-in kind, as in `pods:` or `PodList`, `scan --error` should
-    search that kind, although by default it searches only custom resources.
+    """When a controller log passed to `scan --error` has `pods:` or `PodList` just before a decode error, the command
+    should search Pods for the cause. By default it searches only custom resources.
     """
     for name, sources in {"bad": None, "good": [{"secret": {}}]}.items():
         spec = {"volumes": [{"projected": {"sources": sources}}]}
@@ -122,25 +122,26 @@ REPLICAS = "json: cannot unmarshal string into Go struct field NodePoolSpec.spec
 async def test_mention_of_an_unrelated_kind_does_not_hide_the_object(
     server: FakeApiServer, cli: Cli, before: str
 ) -> None:
-    """When a log record mentions Pods or Shops but its decode error was caused by a NodePool, `scan --error` should
-    still find the invalid NodePool.
+    """When a NodePool caused a decode error, but the log passed to `scan --error` mentions an unrelated kind such as
+    Pods, the command should still find the invalid NodePool.
     """
     create(server, "bad", {"replicas": "3"})
     outcome = await cli("scan", "--error", f"{before} {REPLICAS}", "-o", "json")
     assert (outcome.code, fields(outcome.json["bad"])) == (1, ["bad spec.replicas"])
 
 
-async def test_a_mention_does_not_overrule_the_resource(cli: Cli) -> None:
-    """When the user runs `scan nodepools --error ...` and the log record mentions Shops only in passing ("cannot create
-    shops..."), the command should still report the matching NodePool as invalid.
+async def test_resource_argument_overrides_a_kind_mentioned_in_the_log(cli: Cli) -> None:
+    """When `scan nodepools --error LOG` is given a decode error whose log line mentions another resource in passing, it
+    should still report the NodePool that contains the offending value as invalid.
     """
     log = f"ERROR cannot create shops.shop.test: {WEEK}\nERROR failed to list *v1.Shop: illegal base64 data"
     assert await scan(cli, log, "nodepools") == ([None, "Shop"], ["pool spec.timeout"])
 
 
-async def test_a_mention_does_not_weaken_the_kind(server: FakeApiServer, cli: Cli) -> None:
-    """When a log has the same decode error once for `shop.test/v1, Kind=Shop` and once for `ShopList`, which two API
-    groups define, `scan --error` should trust the precise line and report the Shop in `shop.test` as invalid.
+async def test_fully_qualified_kind_wins_over_an_ambiguous_one_in_the_log(server: FakeApiServer, cli: Cli) -> None:
+    """When a log passed to `scan --error` repeats a decode error with and without the kind's API group, the command
+    should report the invalid object in the named group. A same-named kind in another group should not make the result
+    uncertain.
     """
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
@@ -156,11 +157,11 @@ KOTLIN = (
 
 @pytest.mark.parametrize("valid", [0, 2])
 @pytest.mark.parametrize("placement", [{}, {"zones": None}])
-async def test_objects_that_lack_the_missing_field_are_possible(
+async def test_objects_without_the_missing_field_are_listed_as_possible_causes(
     server: FakeApiServer, cli: Cli, valid: int, placement: Any
 ) -> None:
-    """When Jackson (the Java JSON library) reports that `spec.placement.zones` is missing, `scan --error` should list
-    as possible causes exactly the objects in which that field is absent or null.
+    """When `scan --error` is given an error from Java's Jackson library saying that `spec.placement.zones` is missing,
+    it should list the objects where that field is absent or null as possible causes.
     """
     for number in range(valid):
         create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})
@@ -171,8 +172,8 @@ async def test_objects_that_lack_the_missing_field_are_possible(
 
 
 async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiServer, cli: Cli) -> None:
-    """When a decode error reports a missing field and the CRD also marks the field as required, `scan --error` should
-    report an object without the field as invalid, rather than only as a possible cause.
+    """When `scan --error` is given a decode error about a missing field, and the CRD also requires that field, the
+    command should report an object without the field as definitely invalid.
     """
     zones = {"type": "array", "items": TEXT}
     server.create(
@@ -184,7 +185,9 @@ async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiSer
 
 
 @pytest.mark.parametrize("auth", [{}, {"type": None}])
-async def test_objects_that_lack_the_type_id_are_possible(server: FakeApiServer, cli: Cli, auth: Any) -> None:
+async def test_objects_without_a_jackson_type_id_are_listed_as_possible_causes(
+    server: FakeApiServer, cli: Cli, auth: Any
+) -> None:
     """When Jackson (the Java JSON library) reports "missing type id property 'type'" for `auth`, `scan --error` should
     list the objects whose `spec.auth.type` is absent or null as possible causes.
     """

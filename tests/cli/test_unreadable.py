@@ -77,7 +77,9 @@ async def test_objects_that_break_the_list_are_all_named(
 async def test_broken_conversion_webhook_blames_no_object(
     cli: Cli, server: FakeApiServer, cause: str, said: str
 ) -> None:
-    """When the conversion webhook fails for every object, it should report that instead of listing objects as invalid."""
+    """When a conversion webhook fails for every object, the `scan` command should report one overall error instead of
+    listing the objects as invalid.
+    """
     choke_on(server, fill(server, 20), NOT_CONVERTED + cause)
     assert said in (await cli("scan", str(NODEPOOLS), "-A")).error
 
@@ -106,9 +108,9 @@ async def test_search_limit_gives_a_partial_result_with_a_note(
     assert "there may be more" in outcome.err
 
 
-async def test_repeated_storage_read_error_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
-    """When every LIST fails with a StorageReadError that names the same etcd keys, `scan` should print the objects
-    behind those keys and stop retrying.
+async def test_scan_stops_retrying_when_a_storage_read_error_repeats(cli: Cli, server: FakeApiServer) -> None:
+    """When every LIST of nodes fails with a StorageReadError for the same two etcd keys, the `scan` command should
+    print the node names from those keys and stop retrying.
     """
     causes = [{"field": f"/registry/minions/{name}"} for name in ("one", "two\x1b[2J")]
     server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", "failed", causes=causes), times=None)

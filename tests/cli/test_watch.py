@@ -46,7 +46,9 @@ async def watching(server: FakeApiServer, capsys: pytest.CaptureFixture[str], *o
 
 
 async def test_each_change_is_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When objects are added, modified, quarantined, fixed and deleted, it should print a line for each change."""
+    """When objects are added, modified or deleted, the `watch` command should print a line for each change. It should
+    print QUARANTINED when an object becomes invalid, and RECOVERED when the object is fixed.
+    """
     server.create(NODEPOOLS, pool("old"))
     server.create(NODEPOOLS, pool("bad", "1"))
     async with watching(server, capsys) as screen:
@@ -117,7 +119,9 @@ async def test_deletion_right_after_the_quarantine_is_printed_once(
 
 
 async def test_outage_and_recovery_are_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """When the server goes down and recovers, it should print each change of health, with the cause of the failure."""
+    """When the API server goes down, the `watch` command should print one "failing" line with the cause, and then a
+    "live" line once the server is back.
+    """
     async with watching(server, capsys) as screen:
         await screen.lines()
         await server.stop()
@@ -134,7 +138,9 @@ async def test_outage_and_recovery_are_printed(server: FakeApiServer, capsys: py
 async def test_new_cause_of_an_outage_is_printed_once(
     server: FakeApiServer, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the cause of an outage changes from a connection error to a 403, it should print the new cause once."""
+    """When the `watch` command's requests fail first with connection errors and then with 403, the command should print
+    each cause once, not on every retry.
+    """
     async with watching(server, capsys) as screen:
         await screen.lines()
         await server.stop()
@@ -170,7 +176,9 @@ async def test_token_is_read_again(server: FakeApiServer, capsys: pytest.Capture
 
 
 async def test_watch_ends_with_a_summary_after_the_given_seconds(server: FakeApiServer, cli: Cli) -> None:
-    """When `--seconds` has elapsed, it should print a summary line and exit with 0."""
+    """When the `watch` command is run with `--seconds 10`, it should print a summary line after that time and exit with
+    0.
+    """
     server.create(NODEPOOLS, pool("a"))
     found = await cli("watch", "nodepools", "-A", "--seconds", "10")
     assert found.code == 0
@@ -178,7 +186,9 @@ async def test_watch_ends_with_a_summary_after_the_given_seconds(server: FakeApi
 
 
 async def test_failed_initial_list_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When the initial list is forbidden or does not return in time, it should say which and exit with 2."""
+    """When the `watch` command's initial LIST is forbidden or gets no response in time, the command should print the
+    cause and exit with 2.
+    """
     server.forbid(NODEPOOLS, "list")
     found = await cli("watch", "nodepools")
     assert found.code == 2
@@ -209,7 +219,9 @@ class Terminal(io.StringIO):
 def test_colours_are_used_only_on_a_capable_terminal(
     stream: io.StringIO, variables: dict[str, str], colours: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the output is a pipe or a dumb terminal, or NO_COLOR is set, it should print no colours."""
+    """When the CLI writes to a pipe or a dumb terminal, or NO_COLOR is set, the output should have no colours. On an
+    ordinary terminal, the output should be coloured.
+    """
     monkeypatch.setenv("TERM", "xterm")
     for name, value in variables.items():
         monkeypatch.setenv(name, value)

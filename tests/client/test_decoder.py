@@ -119,7 +119,7 @@ def test_duplicate_items_field_is_rejected(name: bytes) -> None:
 
 @pytest.mark.parametrize("order", [BUILTIN, CUSTOM])
 def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
-    """When a list response is truncated at any byte, it should raise ApiError."""
+    """When a LIST response is truncated at any byte, the decoder should raise ApiError."""
     text = body(builtin("a"), builtin("b", spec='\\"]}'), after=b"", order=order)
     for end in range(len(text)):
         with pytest.raises(ApiError, match="no JSON list"):
@@ -137,8 +137,8 @@ def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
     ],
 )
 def test_misleading_item_boundaries_do_not_change_the_page(items: list[bytes]) -> None:
-    """When it is hard to tell where the items of a LIST response begin (for example, an item contains a list of similar
-    objects), the streaming decoder should give the same result as decoding each item separately.
+    """When a LIST response has irregular items, such as a `null` or an object with other objects nested inside, the
+    streaming decoder should still split the response into the correct items.
     """
     text = body(*items)
     expected = [found for item in items if (found := DECODER.decode(item)) is not None]
@@ -161,7 +161,9 @@ ITEM = st.sampled_from(
 
 @given(st.lists(ITEM, max_size=5), st.sampled_from([b"", b"\n", b" ", b"\r\n"]), st.permutations(BUILTIN), SIZES)
 def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, order: Sequence[str], size: int) -> None:
-    """When arbitrary items arrive in arbitrary chunks, it should give the same page as parsing the whole response."""
+    """When a LIST response arrives in chunks of any size, the streaming decoder should give the same result as parsing
+    the whole response at once.
+    """
     text = body(*items, after=after, order=order)
     expected = [DECODER.decode(bytes(item)) for item in raw_json.split_list(text).items or ()]
     page = read(text, size)
@@ -178,7 +180,9 @@ def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, or
     st.lists(st.sampled_from([custom("a"), b"{", b"}", b",", b"},", b'{"metadata":{', b"]}", b'"', b"1"]), max_size=8)
 )
 def test_malformed_list_is_rejected(parts: list[bytes]) -> None:
-    """When a response resembles a list but a full parse rejects it, it should raise ApiError."""
+    """When the `items` array of a LIST response is filled with random JSON fragments, the streaming decoder should
+    raise ApiError if and only if the non-streaming parser rejects the response.
+    """
     text = body(b"".join(parts))
     try:
         expected = raw_json.split_list(text)
@@ -211,8 +215,8 @@ def test_large_page_is_read_without_a_second_copy() -> None:
 def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
     item: bytes, style: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When one of 100 items in a compact or indented LIST response is invalid JSON, the decoder should quarantine that
-    item, and use `brackets.Scanner`, its slow fallback for finding an item's end, at most four times.
+    """When one of 100 items in a LIST response is invalid JSON, the decoder should mark only that item as invalid. At
+    most a few items should need the slow fallback of counting brackets to find their end.
     """
     scanner = mock.Mock(wraps=brackets.Scanner)
     monkeypatch.setattr(brackets, "Scanner", scanner)
@@ -225,8 +229,8 @@ def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
 
 
 def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When half of 100 listed custom resources have an extra JSON field before `kind`, the decoder should use
-    `brackets.Scanner`, its slow fallback for finding an item's end, at most four times.
+    """When every second item in a LIST response has an extra field before `kind`, the decoder should still split the
+    items quickly. At most a few should need the slow fallback of counting brackets.
     """
     monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
     items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
@@ -256,9 +260,9 @@ def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes,
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
 def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, beyond: int, lists: int) -> None:
-    """When an object's JSON reaches the nesting limit `MAX_DEPTH` in as few bytes as possible, as in `{"":{"":...}}`,
-    the decoder should accept the object. With one more level, even inside `managedFields`, it should quarantine the
-    object.
+    """When an object's JSON is nested exactly `MAX_DEPTH` levels deep, the decoder should accept it, but one more level
+    should make it invalid. The JSON is as short as possible, because the decoder skips this check for objects too short
+    to exceed the limit.
     """
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
@@ -284,7 +288,9 @@ def test_items_of_mixed_sizes_are_split_on_the_fast_path(shapes: list[tuple[int,
 def test_stripping_managed_fields_changes_nothing_else(
     spaces: tuple[str, str], first: str, order: list[str], others: bool
 ) -> None:
-    """When `managed_fields=False`, it should remove `metadata.managedFields` and nothing else."""
+    """When the decoder is created with `managed_fields=False`, it should remove `metadata.managedFields` from an object
+    and change nothing else.
+    """
     managed = [{"manager": "a", "fieldsV1": {"f:x": {}}}]
     meta: dict[str, Any] = {
         "name": "a",

@@ -112,7 +112,9 @@ def short(events: list[Any]) -> list[Any]:
 async def test_list_options_become_query_parameters(
     server: FakeApiServer, api: Any, options: ListOptions, query: dict[str, str]
 ) -> None:
-    """When a page is requested, it should send exactly the given options and selectors, without `resourceVersionMatch`."""
+    """When `ApiListerWatcher` sends a LIST, the query should contain only the list options and selectors, with no
+    `resourceVersionMatch`. A request with a continue token should omit `resourceVersion`.
+    """
     server.faults.add(LIST, faults.Answer(200, page()))
     await ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector="a=b,c", field_selector="x=y").list(options)
     (request,) = server.lists(WIDGETS)
@@ -177,7 +179,9 @@ async def test_invalid_arguments_are_rejected(api: Any) -> None:
 
 
 async def test_paginated_list_returns_every_item(server: FakeApiServer, api: Any) -> None:
-    """When a list is paginated, it should return the continue token, and each object with its key, UID and labels."""
+    """When a caller follows the continue token of a paginated LIST, `ApiListerWatcher.list` should return every object
+    with its namespace, name, UID and labels.
+    """
     for name in "abc":
         server.create(WIDGETS, {"metadata": {"name": name, "namespace": "team-a", "labels": {"l": name}}})
     source = ApiListerWatcher(api, WIDGETS)
@@ -207,7 +211,9 @@ async def test_paginated_list_returns_every_item(server: FakeApiServer, api: Any
     ],
 )
 async def test_empty_list_keeps_its_resource_version(server: FakeApiServer, api: Any, body: bytes) -> None:
-    """When `items` is empty, null or absent, it should return an empty page with the resourceVersion."""
+    """When `items` in a LIST response is empty, null or absent, `ApiListerWatcher.list` should return no objects but
+    still return the list's resourceVersion.
+    """
     assert await listed(server, api, body) == Page([], "9")
 
 
@@ -363,7 +369,9 @@ async def test_oversized_item_raises_with_its_key(server: FakeApiServer, api: An
 
 
 async def test_stalled_page_times_out(server: FakeApiServer, api: Any) -> None:
-    """When a page stalls midway, it should time out after 120 s and close the connection."""
+    """When a LIST response stalls in the middle of its body, `ApiListerWatcher` should time out after 120 s and close
+    the connection.
+    """
     server.faults.add(LIST, faults.Script(page()[:20], End.STALL))
     begin = asyncio.get_running_loop().time()
     with pytest.raises(ApiError, match=r"Timeout: list widgets\.v1\.example\.test: no answer within 120 s"):
@@ -373,7 +381,7 @@ async def test_stalled_page_times_out(server: FakeApiServer, api: Any) -> None:
 
 
 async def test_slow_page_is_awaited_for_two_minutes(server: FakeApiServer, api: Any) -> None:
-    """When the server is slow to respond to a list, it should wait up to 120 s."""
+    """When the API server is slow to respond to a LIST, `ApiListerWatcher` should wait up to 120 s before timing out."""
     server.faults.add(LIST, faults.Delay(119))
     assert (await ApiListerWatcher(api, WIDGETS).list(ListOptions())).items == []
     server.faults.add(LIST, faults.Delay(121))
@@ -507,7 +515,9 @@ async def test_malformed_secret_event_leaks_no_values(
 
 
 async def test_delete_is_reported_despite_an_invalid_final_state(server: FakeApiServer, api: Any) -> None:
-    """When the object in a DELETED event is invalid JSON, it should report the deletion without a final state."""
+    """When the object in a DELETED watch event is invalid JSON, `ApiListerWatcher` should still report the deletion,
+    but without the object's final state.
+    """
     sound, broken, latin = await watched(
         server,
         api,
@@ -548,7 +558,9 @@ async def test_oversized_line_raises_with_the_object_name(server: FakeApiServer,
 
 
 async def test_ignored_events_are_logged(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When an unknown or malformed event is ignored, it should log one short line, and nothing for a valid event."""
+    """When `ApiListerWatcher` ignores a watch event that is malformed or has an unknown type, it should log one short
+    message. A valid event should not be logged.
+    """
     await watched(server, api, line("ADDED", obj("a")))
     assert not caplog.records
     await watched(server, api, line("SYNC" * 50, obj("a")), line("BOOKMARK", b"{}"), line("ADDED", obj(None, "8")))
@@ -623,7 +635,9 @@ async def test_401_awaits_on_unauthorized_once(server: FakeApiServer, verb: str)
 async def test_failing_on_unauthorized_does_not_mask_the_401(
     server: FakeApiServer, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When `on_unauthorized` raises, it should log the failure and raise the server's 401."""
+    """When a request gets a 401 and the user's token refresh callback `on_unauthorized` raises, `ApiListerWatcher`
+    should log the callback's failure and raise the original 401.
+    """
     server.tokens = {"t2"}
 
     async def renew() -> None:
@@ -640,7 +654,9 @@ async def test_failing_on_unauthorized_does_not_mask_the_401(
 async def test_failing_on_unauthorized_is_logged_once_per_outage(
     server: FakeApiServer, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When `on_unauthorized` keeps failing, it should log once, and again only after a request has succeeded."""
+    """When the user's token refresh callback `on_unauthorized` raises after every 401, `ApiListerWatcher` should log
+    only the first failure. After a successful request, the next failure should be logged again.
+    """
 
     async def renew() -> None:
         raise FileNotFoundError("/var/run/token")
@@ -662,7 +678,9 @@ async def test_failing_on_unauthorized_is_logged_once_per_outage(
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
 async def test_hanging_on_unauthorized_times_out(server: FakeApiServer, verb: str) -> None:
-    """When `on_unauthorized` hangs, it should raise the server's 401 after a minute."""
+    """When a request gets a 401 and the user's token refresh callback `on_unauthorized` hangs, `ApiListerWatcher`
+    should stop waiting after a minute and raise the 401.
+    """
     server.tokens = {"t2"}
     async with server.api_client(token="t1") as api:
         source = ApiListerWatcher(api, WIDGETS, on_unauthorized=asyncio.Event().wait)
@@ -676,7 +694,9 @@ async def test_hanging_on_unauthorized_times_out(server: FakeApiServer, verb: st
 @pytest.mark.parametrize("verb", ["list", "watch"])
 @pytest.mark.parametrize("end", [End.DROP, End.RESET, End.STALL])
 async def test_truncated_401_still_calls_on_unauthorized(server: FakeApiServer, api: Any, verb: str, end: End) -> None:
-    """When the body of a 401 is truncated, it should still report the status and call `on_unauthorized`."""
+    """When the body of a 401 response is truncated, `ApiListerWatcher` should still call the user's token refresh
+    callback `on_unauthorized` and raise an ApiError with status 401.
+    """
     server.faults.add(match(verb, WIDGETS), faults.Script(b'{"kind":"Sta', end, status=401))
     calls: list[str] = []
 

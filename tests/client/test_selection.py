@@ -97,8 +97,9 @@ async def test_read_by_name_ignores_other_objects() -> None:
 
 
 async def test_invalid_object_is_quarantined_only_if_it_may_match() -> None:
-    """When an informer with the selector `app=web` receives an object that contains invalid UTF-8, it should quarantine
-    the object if the label matches or is itself unreadable. Such an object with `app=db` should be ignored.
+    """When an informer with the selector `app=web` receives objects that contain invalid UTF-8, it should report one
+    labelled `app=web` as invalid and ignore one labelled `app=db`. An object whose `app` label is corrupt might match,
+    so it should be reported too.
     """
     objects = [widget("a", spec="?"), widget("b", app="db", spec="?"), widget("c", app="?")]
     events = [event("ADDED", one).replace(b"?", b"\xff") for one in objects]
@@ -242,11 +243,12 @@ async def test_selector_used_as_a_server_query_is_not_filtered_locally(
 
 
 @pytest.mark.parametrize(("resource", "cached"), [(WIDGETS, 1), (Resource("", "v1", "pods", kind="Pod"), 0)], ids=str)
-async def test_selector_treated_as_a_query_is_logged_once(
+async def test_list_without_the_selected_label_is_cached_only_for_custom_kinds(
     resource: Resource, cached: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When no listed object has the label that the selector requires, the informer should cache the objects anyway and
-    log one hint about `filter_labels=False`. For a built-in kind such as Pod, it should drop the objects.
+    """When a LIST of a custom kind returns only objects without the selector's label, the informer should cache them
+    and log one hint. Some aggregated API servers treat selectors as search queries. For a built-in kind such as Pod,
+    the informer should drop such objects.
     """
     async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), page(A), times=None)

@@ -35,7 +35,9 @@ def test_uid_hash_is_fnv_1a(uid: str, value: int) -> None:
 
 @given(st.text(), st.integers(1, 50))
 def test_each_object_has_one_shard(uid: str, total: int) -> None:
-    """When a UID is hashed, it should belong to exactly one shard and lie in the range of that shard's selector."""
+    """When objects are divided into shards by a hash of their UID, each UID should belong to exactly one shard. The
+    hash range which that shard requests from the API server should include the UID's hash.
+    """
     shards = [Shard(index, total) for index in range(total)]
     (owner,) = [shard for shard in shards if shard.has(uid)]
     first, end = (int(text, 16) for text in re.findall(r"'0x([0-9a-f]{16,17})'", owner.selector))
@@ -153,7 +155,9 @@ def test_fast_uid_read_handles_api_server_output(obj: str) -> None:
 
 @given(st.sampled_from(list(HOSTILE.values())), st.integers(0, 50))
 def test_fast_uid_read_never_raises(data: bytes, start: int) -> None:
-    """When the input is malformed, it should return a string instead of raising."""
+    """When `read_uid_fast` looks for an object's UID in a malformed watch event, it should return a string instead of
+    raising.
+    """
     assert isinstance(read_uid_fast(data, start, len(data)), str)
 
 

@@ -146,8 +146,8 @@ def test_malformed_container_is_rejected(look: Any, data: bytes) -> None:
     ],
 )
 def test_field_names_are_unescaped_and_the_last_duplicate_wins(data: bytes, expected: dict[str, bytes]) -> None:
-    """When a JSON object has escaped or duplicate field names, `members` should unescape them and keep the last
-    duplicate.
+    """When the `members()` function splits a JSON object into its fields, it should unescape the field names and keep
+    the last value of a duplicated field.
     """
     assert {name: bytes(raw) for name, raw in members(data).items()} == expected
 

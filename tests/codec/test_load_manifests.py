@@ -157,7 +157,9 @@ def test_alias_limit_applies_across_documents(monkeypatch: pytest.MonkeyPatch) -
     ids=["aliases", "JSON", "JSON beyond the recursion limit"],
 )
 def test_deep_nesting_raises_value_error(text: str) -> None:
-    """When values are nested too deeply, it should raise ValueError and not RecursionError."""
+    """When a YAML or JSON manifest is nested more than 200 levels deep, `load_manifests` should raise ValueError
+    instead of RecursionError.
+    """
     with pytest.raises(ValueError, match=r"^line 1\b.* nested more than 200 levels deep"):
         load_manifests(text)
 

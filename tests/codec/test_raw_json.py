@@ -76,7 +76,9 @@ def page(*items: bytes) -> bytes:
 def test_split_list_returns_list_metadata_and_raw_items(
     body: bytes, kind: str, version: str, token: str, items: list[bytes] | None
 ) -> None:
-    """When a list response is split, it should return its kind, resourceVersion, continue token and raw items."""
+    """When `split_list` parses a LIST response, it should return the kind, resourceVersion and continue token, and each
+    item as undecoded bytes.
+    """
     for data in (body, bytearray(body)):
         got = raw_json.split_list(data)
         assert (got.kind, got.resource_version, got.continue_token) == (kind, version, token)
@@ -88,7 +90,9 @@ def test_split_list_returns_list_metadata_and_raw_items(
     [b"", b"null", b"[]", b"[1]", b'"x"', b"<html></html>", b'{"items":[', b'{"items":[{]}', b'{"items":{}}', b"{}x"],
 )
 def test_malformed_list_response_is_rejected(body: bytes) -> None:
-    """When a list response is truncated or is not a JSON object with a list of items, it should raise WireError."""
+    """When a LIST response is truncated or malformed, for example an HTML page instead of JSON, `split_list` should
+    raise WireError.
+    """
     with pytest.raises(WireError, match="the answer is no JSON list"):
         raw_json.split_list(body)
 
@@ -120,7 +124,9 @@ ANY_VALUE = st.recursive(
 
 @given(st.lists(ANY_VALUE, max_size=4), st.integers(0, 4))
 def test_malformed_items_keep_their_positions(values: list[bytes], at: int) -> None:
-    """When several items of a list are malformed, it should return all items in their order."""
+    """When a LIST response contains malformed items, `split_list` should still return the bytes of every item in the
+    original order.
+    """
     values = [*values[:at], b'{"metadata":{"name":"good"}}', *values[at:]]
     got = raw_json.split_list(page(*values)).items
     assert got is not None
@@ -131,8 +137,10 @@ def test_malformed_items_keep_their_positions(values: list[bytes], at: int) -> N
 
 
 @SPECS
-def test_event_with_a_malformed_object_is_split(spec: bytes) -> None:
-    """When the object of a watch event is malformed, it should still return the event's type and the raw object."""
+def test_event_with_a_malformed_object_still_yields_its_type_and_bytes(spec: bytes) -> None:
+    """When the object in a watch event is malformed, `split_event` should still return the event's type and the
+    object's undecoded bytes.
+    """
     kind, raw = raw_json.split_event(b'{"type":"MODIFIED","object":' + obj("bad", spec) + b"}")
     assert (kind, bytes(raw)) == ("MODIFIED", obj("bad", spec))
 
@@ -251,8 +259,8 @@ def test_invalid_json_is_explained(raw: bytes, text: str | None, strict: str | N
 
 @SPECS
 def test_decoding_malformed_bytes_raises_only_value_error(spec: bytes) -> None:
-    """When an object has a malformed spec, decoding should succeed or raise a short ValueError, and the metadata should
-    remain readable unless the JSON itself is invalid.
+    """When an object with a malformed spec is decoded, any exception should be a ValueError with a short message. If
+    the object is valid JSON, its metadata should still be readable.
     """
     raw = obj("bad", spec)
     for decode in (raw_json.decode_json, lambda one: raw_json.decode_member(one, "spec")):

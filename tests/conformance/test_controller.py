@@ -394,7 +394,9 @@ async def test_informer_added_later_starts_at_once(two_kinds: FakeApiServer) -> 
     reason="an informer of one namespace answers for another one as client-go's does: there is nothing",
 )
 async def test_informer_caches_only_its_namespaces(server: FakeApiServer) -> None:
-    """When an informer watches one namespace or all, it should cache their objects, and find them by namespace."""
+    """When an informer is restricted to one namespace, it should cache only that namespace's objects. An unrestricted
+    informer should cache all objects, and its lister should be able to filter them by namespace.
+    """
     for namespace in ("red", "blue"):
         server.create(PODS, {"metadata": {"name": "a", "namespace": namespace}})
     async with server.api_client() as api, InformerFactory(api) as factory:
@@ -448,7 +450,9 @@ async def test_selectors_are_sent_in_every_request(
 
 @pytest.mark.upstream("dynamicinformer, metadatainformer: informer_test.go: factory (3)", verdict="same")
 async def test_factory_shares_equal_informers(server: FakeApiServer) -> None:
-    """When the same informer is requested twice, it should return one shared informer that delivers all changes."""
+    """When `factory.informer()` is called twice with the same arguments, the factory should return the same informer.
+    That informer should deliver adds, updates and deletes to its handlers.
+    """
     async with server.api_client() as api, InformerFactory(api) as factory:
         informer = factory.informer(PODS)
         assert factory.informer(PODS) is informer
@@ -507,10 +511,8 @@ async def test_source_can_be_reused_by_a_new_informer(source: FakeListerWatcher)
         await first.relist()
 
 
-async def test_a_silent_script_stays_open() -> None:
-    """When `Scripted`, the fake ListerWatcher of these tests, is given the step `SILENCE`, it should keep its watch
-    open.
-    """
+async def test_fake_lister_watcher_keeps_an_idle_watch_open() -> None:
+    """When the fake ListerWatcher of these tests is told to send no events, it should keep its watch open."""
     source = Scripted(watches=[[SILENCE]])
     async with running_informer(source):
         await asyncio.sleep(200)

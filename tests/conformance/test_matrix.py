@@ -77,8 +77,8 @@ def test_each_mismatch_is_reported(answers: list[Mark], said: str) -> None:
     ],
 )
 def test_malformed_mark_names_its_test(decorator: str, said: str) -> None:
-    """When a `@pytest.mark.upstream` decorator is malformed, for example without `verdict=`, `read_marks` should raise
-    a ValueError that names the test.
+    """When a test's `@pytest.mark.upstream` decorator has missing or invalid arguments, parsing it should raise a
+    ValueError that names the test. These decorators record which upstream Go test each of our tests corresponds to.
     """
     with pytest.raises(ValueError, match=said) as caught:
         list(read_marks(f"@pytest.mark.{decorator}\ndef test_x(): ...", "f.py"))

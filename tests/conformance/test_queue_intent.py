@@ -85,7 +85,9 @@ async def slowly(source: FakeListerWatcher, **options: Any) -> AsyncIterator[Slo
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: basic", verdict="same")
 async def test_order_of_each_writer_is_kept(source: FakeListerWatcher) -> None:
-    """When two clients write, it should deliver each client's objects in the order of its writes."""
+    """When two clients create objects concurrently, the informer should deliver each client's objects to a handler in
+    the order of their creation.
+    """
 
     async def produce(letter: str) -> None:
         for number in range(100):
@@ -259,7 +261,7 @@ async def test_pending_object_missing_from_a_relist_is_deleted_once(
     reason="the deletion of an object nobody was told of is no change; RealFIFO calls OnDelete for it",
 )
 async def test_deletion_of_an_unknown_object_is_ignored() -> None:
-    """When a DELETED event arrives for an object that is not cached, it should call no handler."""
+    """When the informer gets a DELETED event for an object that is not in its cache, it should call no handler."""
     source = Scripted(watches=[[pod("a", "10"), gone("b", "17"), pod("c", "18"), SILENCE]])
     async with running_informer(source) as (informer, delivered):
         assert names(informer) == ["a", "c"]
@@ -270,7 +272,9 @@ async def test_deletion_of_an_unknown_object_is_ignored() -> None:
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: enqueueingWithLister", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: DeleteExistingNonPropagated", verdict="same")
 async def test_short_lived_object_gives_an_add_and_a_delete(source: FakeListerWatcher) -> None:
-    """When an object is added and deleted before the handler runs, it should deliver both changes."""
+    """When an object is created and deleted while a handler is busy, the informer should still deliver both the add and
+    the delete to that handler.
+    """
     async with slowly(source) as slow:
         source.create("foo")
         source.delete("foo")
@@ -339,8 +343,10 @@ async def test_resync_follows_the_pending_changes(source: FakeListerWatcher) -> 
     verdict="different",
     reason="the resync is not left out for an object with a pending update: it comes after it, with the newest state",
 )
-async def test_resync_never_goes_back(source: FakeListerWatcher) -> None:
-    """When an update is pending while a resync comes, the resync should show the newest state, after the update."""
+async def test_resync_follows_a_pending_update_and_has_the_newest_state(source: FakeListerWatcher) -> None:
+    """When the informer resyncs while an update is still queued for a handler, the handler should get the update first,
+    and then a resync with the updated object.
+    """
     source.create("a", 0)
     async with slowly(source, resync_period=5.0) as slow:
         source.update("a", 1)
@@ -357,7 +363,9 @@ async def test_resync_never_goes_back(source: FakeListerWatcher) -> None:
 async def test_long_resync_delivers_no_outdated_state(
     source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When objects change during a long resync, it should never deliver an older state after a newer one."""
+    """When objects change in the middle of a resync, the informer should never deliver an older state of an object
+    after a newer one.
+    """
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
     for number in range(20):
         source.create(f"p{number:02}")
@@ -433,8 +441,8 @@ async def test_handler_syncs_after_its_last_initial_add(source: FakeListerWatche
     reason="`changes()` is an asynchronous iterator, with backpressure by `max_backlog` instead of an unbounded buffer",
 )
 async def test_iterators_end_with_the_informer(source: FakeListerWatcher) -> None:
-    """When ten consumers iterate over `changes()`, it should give each all changes in order, and end when the informer
-    stops.
+    """When ten tasks iterate over `informer.changes()`, each task should receive every change in order. Their loops
+    should end when the informer stops.
     """
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)

@@ -127,7 +127,9 @@ async def test_nothing_is_read_after_the_stop() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ReflectorResyncChan", verdict="same")
 async def test_resync_redelivers_every_object_without_a_request() -> None:
-    """When the resync period elapses, it should deliver every object again, without a request."""
+    """When the resync period elapses, the informer should deliver every cached object to its handlers again, without a
+    request to the API server.
+    """
     source = Scripted([page("1", *pods("a"))])
     async with running_informer(source, resync_period=1.0) as (_, delivered):
         await asyncio.sleep(2.5)
@@ -215,7 +217,9 @@ async def test_events_change_the_store() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ResourceVersionUpdate", verdict="same")
 async def test_every_event_advances_the_version() -> None:
-    """When an event of any type arrives, it should advance the store to that event's resource version."""
+    """When the informer receives an ADDED, MODIFIED, DELETED or BOOKMARK event, it should advance its cache's
+    resourceVersion to that of the event.
+    """
     source = Scripted(
         [page("1")],
         [[pod("a", "10"), 1.0, pod("a", "20"), 1.0, Bookmark("30"), 1.0, gone("a", "40"), SILENCE]],
@@ -266,7 +270,9 @@ async def test_storage_read_error_causes_a_relist() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatch: streaming list on", verdict="same")
 async def test_streaming_list_continues_as_the_watch(server: FakeApiServer) -> None:
-    """When streaming lists are on, it should use a single request for both the list and the watch."""
+    """When the informer uses a streaming list (WatchList), it should receive both the initial objects and later changes
+    through a single watch request.
+    """
     script = [
         line("ADDED", tree("foo", "1")),
         line("BOOKMARK", mark("1")),
@@ -362,7 +368,9 @@ async def test_refused_connections_back_off_exponentially(times: int) -> None:
 
 @pytest.mark.upstream("reflector_test.go: NewReflectorWithCustomBackoff", verdict="same")
 async def test_custom_backoff_is_used() -> None:
-    """When a custom backoff is given, it should wait for exactly its delays."""
+    """When a reflector has a custom backoff and its watches keep failing, the delays between retries should be exactly
+    those that the backoff specifies.
+    """
     source = Scripted(watches=[ConnectionRefusedError("refused")] * 5)
     async with reflecting(source, backoff=RetryDelays(base=0.01, cap=0.1, rng=lambda: 0.0)):
         await asyncio.sleep(1)
@@ -384,7 +392,9 @@ async def test_each_429_advances_the_backoff_once() -> None:
 
 @pytest.mark.upstream("reflector_test.go: NoRelistOnTooManyRequests", verdict="same")
 async def test_429_on_a_watch_causes_no_relist() -> None:
-    """When a watch is rejected four times with 429, it should try a fifth time, without a LIST."""
+    """When the API server rejects a watch four times with 429, the informer should keep retrying from the same
+    resourceVersion, without relisting.
+    """
     source = Scripted(watches=[TOO_MANY] * 4)
     async with running_informer(source):
         await asyncio.sleep(300)
@@ -450,7 +460,7 @@ async def test_list_at_a_version_has_no_limit() -> None:
     verdict="stricter",
     reason="they are pages of the newest state: a limit beside a version brings exactly the state that the cache has",
 )
-async def test_pages_at_first_mean_pages_later() -> None:
+async def test_relist_is_paginated_if_the_first_list_had_several_pages() -> None:
     """When the first LIST had several pages, a relist should be paginated too, with `limit=500` and an empty resource
     version.
     """
@@ -490,7 +500,9 @@ async def test_expired_version_lists_the_latest_state_at_once() -> None:
     reason="the first expired token begins the LIST anew, the second asks once for everything in one answer: the newest state either way, and a full answer only where pages cannot be had",
 )
 async def test_expired_continue_tokens_end_in_an_unpaginated_list() -> None:
-    """When a continue token expires, it should restart the list, and after a second time list without pagination."""
+    """When a continue token expires during a paginated LIST, the informer should start again from the first page. If a
+    token expires again, the informer should send a LIST without pagination.
+    """
     source = Scripted(
         [
             page("10", *pods("a"), token="C1"),
@@ -566,8 +578,8 @@ async def test_objects_of_a_page_are_freed_one_by_one() -> None:
 )
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: transformer", verdict="same")
 async def test_decode_is_called_once_for_each_object() -> None:
-    """When objects arrive by streaming list and by watch, it should decode each once, and never decode a cached one
-    again.
+    """When objects arrive in a streaming list or a watch, the informer should call the user's `decode` function once
+    for each. A relist should decode the listed objects again, but not a cached object that has since been deleted.
     """
     decoded: list[str] = []
 
@@ -599,8 +611,8 @@ async def test_decode_is_called_once_for_each_object() -> None:
     [("meta.k8s.io/v1", True), ("meta.k8s.io/v1beta1", True), ("furniture.example.test/v1", False)],
 )
 async def test_meta_table_response_is_rejected(server: FakeApiServer, version: str, refused: bool) -> None:
-    """When a LIST returns a Table of meta.k8s.io, it should reject it, but accept a kind named Table from another
-    group.
+    """When a LIST returns a `meta.k8s.io` Table instead of a list, the informer should report an error and not sync. A
+    kind named Table from another API group should be accepted.
     """
     body = {"kind": "Table", "apiVersion": version, "metadata": {"resourceVersion": "1"}, "items": [tree("a", "1")]}
     server.faults.add(match("list", PODS), faults.Answer(200, body), times=None)

@@ -304,7 +304,9 @@ async def test_removed_handler_is_not_called_again(source: FakeListerWatcher) ->
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerMultipleRegistration", verdict="same")
 async def test_function_registered_twice_is_called_twice(source: FakeListerWatcher) -> None:
-    """When one function is registered twice, it should be called twice, and once after one removal."""
+    """When the same function is registered twice as an event handler, the informer should call it twice per event.
+    Removing one registration should leave the other working.
+    """
     async with running_informer(source) as (informer, _):
         mine: list[str] = []
 
@@ -421,7 +423,9 @@ async def test_no_task_is_left(source: FakeListerWatcher, when: str) -> None:
 @pytest.mark.upstream("shared_informer_test.go: RemoveEventHandler_SynchronousShutdown", verdict="same")
 @pytest.mark.parametrize("fails", [False, True])
 async def test_removal_waits_for_the_running_call(source: FakeListerWatcher, fails: bool) -> None:
-    """When a handler is removed while its call runs, the removal should return after the call, and no other call come."""
+    """When a handler is removed while it is processing an event, `remove()` should wait for the handler to finish. The
+    handler should receive no further events.
+    """
     events: list[str] = []
 
     async def slow(obj: KubeObject) -> None:
@@ -466,8 +470,8 @@ async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatc
 
 @pytest.mark.upstream("util/workqueue: *_test.go: queue: GarbageCollection", verdict="same")
 async def test_deleted_object_is_freed_after_it_is_handled() -> None:
-    """When handlers have processed an object's deletion and one later change, the informer should hold no reference to
-    the deleted object.
+    """When handlers have processed an object's deletion, the informer should let Python free that object. The test
+    sends one more event first, because a local variable may still refer to the most recent event.
     """
 
     class Value:

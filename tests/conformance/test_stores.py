@@ -302,8 +302,8 @@ async def test_key_round_trips_to_namespace_and_name(namespace: str, name: str, 
     reason="one generic API, so there is no untyped layer to convert to, and no filtering handler: a filter is an `if` in the handler, or a selector",
 )
 async def test_callbacks_receive_typed_objects(source: FakeListerWatcher) -> None:
-    """When `decode` converts objects to a custom class, `on_add` and `on_delete` should receive instances of that
-    class. `add_handler` without any callback should raise TypeError.
+    """When an informer's `decode` function converts objects to a custom class, the `on_add` and `on_delete` handlers
+    should receive instances of that class.
     """
 
     class Size(int):
@@ -346,7 +346,7 @@ async def test_no_registry_means_no_metrics(source: FakeListerWatcher, monkeypat
         assert not list(default.collect())
 
 
-async def test_page_of_a_script_is_repeated() -> None:
+async def test_fake_lister_watcher_repeats_its_only_list_response() -> None:
     """When `Scripted`, the fake ListerWatcher of these tests, is given only one LIST response, it should return that
     response for a relist too.
     """

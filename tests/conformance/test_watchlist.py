@@ -67,7 +67,9 @@ TOO_MANY = ApiError("slow down", status=429, reason="TooManyRequests")
         ("auto", False, ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]),
     ],
 )
-async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expected: list[str]) -> None:
+async def test_initial_list_option_chooses_a_streaming_or_plain_list(
+    initial_list: str, can_stream: bool, expected: list[str]
+) -> None:
     """When `initial_list` is "stream" or "auto", the informer should try a streaming list, and fall back to a LIST if
     the server rejects it. With "list", it should send a LIST straight away.
     """
@@ -215,7 +217,9 @@ async def test_changes_during_a_streaming_list_are_collapsed() -> None:
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: retries 429", verdict="same")
 async def test_429_on_a_streaming_list_is_retried() -> None:
-    """When a streaming list gets 429 twice, it should send the same request a third time, and no LIST."""
+    """When a streaming list is rejected twice with 429, the informer should try it a third time instead of falling back
+    to a plain LIST.
+    """
     source = Scripted(watches=[TOO_MANY, TOO_MANY, [pod("p1", "1"), final_bookmark("1"), SILENCE]])
     async with running_informer(source, initial_list="stream") as (informer, _):
         assert names(informer) == ["p1"]
@@ -316,8 +320,8 @@ async def test_listing_and_streaming_give_equal_stores(transformed: bool) -> Non
 )
 @pytest.mark.parametrize("pages", [0, 1, 2, 3])
 async def test_list_of_any_number_of_pages_is_complete(pages: int) -> None:
-    """When the first LIST is empty or has up to three pages, the informer should cache all its objects, and paginate
-    the next LIST only if the first had at least two pages.
+    """When the initial LIST has any number of pages, the informer should cache the objects from all of them. The
+    informer should also remember whether it needed several pages, and paginate a relist only in that case.
     """
     answers = [page("5", pod(f"p{n}", "1"), token=f"C{n}" if n < pages else "") for n in range(1, pages + 1)]
     source = Scripted([*(answers or [page("5")]), page("6")], [[BROKEN]])

@@ -61,9 +61,10 @@ async def test_create_is_awaited_if_the_field_selector_matches(server, options, 
     assert await seconds_waited(server, PODS, lambda context: context.create(PODS, POD), **options) == expected
 
 
-async def test_computed_field_is_not_evaluated(server):
-    """When an informer's field selector uses a field that the server computes, such as a Job's `status.successful`, the
-    next reconcile should not wait for a newly created Job, which may never reach that cache.
+async def test_reconcile_does_not_wait_for_a_cache_filtered_by_a_computed_field(server):
+    """When a reconcile creates a Job and the Job informer selects on the server-computed field `status.successful`, the
+    next reconcile should not be delayed. Normally it waits until earlier writes are cached, but this Job may never
+    match the selector.
     """
     server.add_resource(JOBS)
     job = {"metadata": POD["metadata"]}
@@ -76,9 +77,10 @@ async def test_computed_field_is_not_evaluated(server):
 
 
 @pytest.mark.parametrize("finalizers", [[], ["example.test/other"]], ids=["gone", "terminating"])
-async def test_delete_is_awaited_with_decode(server, finalizers):
-    """When a reconcile deletes an object whose informer caches only the result of a `decode` function, the next
-    reconcile should wait until that informer has seen the deletion, and no longer.
+async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(server, finalizers):
+    """When a reconcile deletes an object, the next reconcile should wait just until the informer has seen the deletion.
+    This should work even if a `decode` function reduces each cached object to its name, dropping the UID and
+    deletionTimestamp.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop", finalizers=finalizers))
 
@@ -98,9 +100,10 @@ async def test_delete_is_awaited_with_decode(server, finalizers):
     ],
     ids=str,
 )
-async def test_client_model_is_awaited_if_its_metadata_matches(server, options, expected):
-    """When a reconcile creates a V1Pod with the Kubernetes client and reports it with `Context.wrote`, the next
-    reconcile should wait for the pod to be cached only if its metadata proves that it matches the informer's selectors.
+async def test_next_reconcile_waits_for_a_v1pod_whose_metadata_matches_the_selector(server, options, expected):
+    """When a reconcile creates a pod with `CoreV1Api` and passes the result to `Context.wrote`, the next reconcile
+    should wait until the pod is cached. It should not wait if the informer's selector excludes the pod or uses a field
+    outside `metadata`.
     """
     server.add_resource(PODS)
 

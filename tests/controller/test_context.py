@@ -213,8 +213,8 @@ async def test_apply_is_skipped_until_the_object_changes(server: FakeApiServer) 
 
 
 async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeApiServer) -> None:
-    """When a reconcile applies a ConfigMap, deletes it and applies it again before the cache sees any of this, all
-    three requests should be sent. An immediate repeat of either apply should be skipped.
+    """When a reconcile applies a ConfigMap, deletes it and applies it again while the cache lags, all three requests
+    should be sent. Only an apply that directly follows an identical apply should be skipped as a no-op.
     """
     server.create(WEBSITES, website())
 
@@ -284,8 +284,8 @@ async def test_apply_does_not_take_over_another_controllers_object(server: FakeA
 async def test_recreated_owner_waits_for_garbage_collection(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a Website is recreated while its predecessor's ConfigMap still exists, the controller should log no error,
-    and create the ConfigMap for the new Website once the old ConfigMap has been garbage collected.
+    """When a custom resource that owns a ConfigMap is deleted and recreated, the controller should create a new
+    ConfigMap once the old one is garbage collected, and log no error meanwhile.
     """
     server.create(WEBSITES, website())
 
@@ -316,8 +316,9 @@ async def test_recreated_owner_waits_for_garbage_collection(
 async def test_invalid_ownership_is_rejected_without_a_request(
     server: FakeApiServer, resource: Resource, body: Any, message: str
 ) -> None:
-    """When a Website's reconcile applies an object that the Website cannot own, such as a Node or a ConfigMap in
-    another namespace, `Context.apply` should raise ValueError and write nothing.
+    """When the reconcile of a namespaced custom resource applies a Node or an object in another namespace,
+    `Context.apply` should raise ValueError and write nothing. The owner reference that it adds by default would be
+    invalid there.
     """
     server.create(WEBSITES, website())
     with pytest.raises(ValueError, match=message):
@@ -326,8 +327,8 @@ async def test_invalid_ownership_is_rejected_without_a_request(
 
 
 async def test_delete_targets_the_cached_uid_and_ignores_a_missing_object(server: FakeApiServer) -> None:
-    """When the target of a delete is missing, or was recreated since it was cached, it should delete nothing and not
-    raise.
+    """When an object does not exist, or has been recreated since it was cached, `Context.delete` should delete nothing
+    and not raise.
     """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
@@ -348,7 +349,9 @@ async def test_delete_targets_the_cached_uid_and_ignores_a_missing_object(server
 
 
 async def test_delete_rejects_an_empty_name(server: FakeApiServer) -> None:
-    """When the name is empty, it should raise ValueError instead of deleting the whole collection."""
+    """When `Context.delete` is given an empty object name, it should raise ValueError instead of deleting the whole
+    collection.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     with pytest.raises(ValueError, match="'' is not a valid object name"):
@@ -357,14 +360,18 @@ async def test_delete_rejects_an_empty_name(server: FakeApiServer) -> None:
 
 
 async def test_delete_raises_if_the_resource_is_not_served(server: FakeApiServer) -> None:
-    """When the server does not serve the resource, it should raise instead of treating the object as deleted."""
+    """When `Context.delete` gets a 404 because the API server does not serve the resource type, it should raise
+    ApiError instead of treating the object as already deleted.
+    """
     server.create(WEBSITES, website())
     with pytest.raises(ApiError, match="could not find the requested resource"):
         await once(server, lambda _obj, context: context.delete(Resource.parse("cronjobs.v1beta1.batch"), "c"))
 
 
 async def test_delete_accepts_another_namespace(server: FakeApiServer) -> None:
-    """When `delete` is given another namespace, it should delete the object there."""
+    """When `Context.delete` is called with `namespace="other"`, it should delete the object in that namespace, although
+    the object being reconciled is in a different one.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="other"))
     await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c", namespace="other"))
@@ -464,13 +471,17 @@ def exactly(value: Any) -> Any:
 
 @given(JSON, st.dictionaries(st.sampled_from("abc"), JSON, max_size=3))
 def test_is_noop_agrees_with_the_result_of_the_merge(found: Any, patch: Any) -> None:
-    """When a merge patch is checked, it should count as a no-op exactly if merging it changes nothing."""
+    """When `is_noop` is given an object and a JSON merge patch, it should return True if and only if the patch would
+    leave the object unchanged.
+    """
     found = found if isinstance(found, dict) else {"a": found}
     assert is_noop(found, patch) == (exactly(merged(found, patch)) == exactly(found))
 
 
 async def test_apply_is_forced_under_the_operators_field_manager(server: FakeApiServer) -> None:
-    """When another field manager owns an applied field, it should force the apply under the operator's name."""
+    """When another client has set a field to a different value, `Context.apply` should overwrite it with a forced
+    server-side apply, using the operator's name as the field manager.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop") | {"data": {"a": "of kubectl"}})
     await once(server, lambda _obj, context: context.apply(CONFIG_MAPS, config_map(), owned=False))

@@ -150,7 +150,9 @@ async def test_success_after_failures_logs_their_count(
 
 
 async def test_a_worker_survives_cancellation(server: FakeApiServer) -> None:
-    """When reconciles raise CancelledError, it should keep its workers and retry them."""
+    """When the reconcile function raises CancelledError, the controller should retry the reconcile, and the worker
+    should keep running.
+    """
     for number in range(8):
         server.create(WEBSITES, website(f"w{number}"))
 
@@ -165,7 +167,9 @@ async def test_a_worker_survives_cancellation(server: FakeApiServer) -> None:
 
 
 async def test_timed_out_reconcile_is_retried_after_its_write_finishes(server: FakeApiServer) -> None:
-    """When a reconcile times out during a write, it should be retried only after that write has finished."""
+    """When a reconcile times out during a write, the controller should wait for the write to finish before it retries
+    the reconcile.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("patch", CONFIG_MAPS), faults.Delay(20))
 
@@ -292,11 +296,12 @@ async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -
     assert (owner["kind"], owner["name"], owner["controller"]) == ("Website", "a", True)
 
 
-async def test_watches_maps_the_old_and_new_state_to_keys(
+async def test_watches_reconciles_the_old_and_new_target_of_a_reference(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an edit makes the mapping function of `Controller.watches` point a ConfigMap at Website b instead of Website
-    a, both Websites should be reconciled, even if the function has raised for another ConfigMap.
+    """When a ConfigMap watched with `Controller.watches` is edited to refer to object b instead of object a, the
+    controller should reconcile both objects. An earlier exception in the user's function that reads this reference
+    should only be logged.
     """
     for name in "ab":
         server.create(WEBSITES, website(name))
@@ -341,7 +346,7 @@ async def test_mapping_that_reads_an_unsynced_cache_logs_no_error(
     assert caplog.text == ""
 
 
-async def test_changed_filters_updates_but_not_deletions(server: FakeApiServer) -> None:
+async def test_update_filter_ignores_a_status_update_but_not_a_deletion(server: FakeApiServer) -> None:
     """When a controller has the update filter `changed=lambda obj: obj["spec"]`, it should ignore a status update, but
     still run the finalizer of a deleted object.
     """
@@ -434,8 +439,12 @@ async def test_unseen_write_delays_the_next_reconcile_by_ten_seconds(
 
 
 @pytest.mark.long
-async def test_waiting_is_logged_once(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When several controllers wait for the same cache, the log should say so once in five minutes, and not for each of them."""
+async def test_controllers_waiting_for_a_cache_log_one_message_per_five_minutes(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When several controllers cannot start because the same cache has not synced, the manager should log a single
+    message for all of them every five minutes.
+    """
     server.forbid(CONFIG_MAPS)
 
     def more(manager: Manager, _: Any) -> None:
@@ -566,8 +575,8 @@ async def test_recreating_a_dependent_does_not_bypass_the_backoff(server: FakeAp
 
 
 async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServer) -> None:
-    """When a ConfigMap's owner reference moves from one Website to another, both Websites should be reconciled. The
-    reference must have the Website's UID, but may name another API version.
+    """When a ConfigMap's owner reference moves from one custom resource to another, the controller should reconcile
+    both owners. A reference with another API version should count, but one with the wrong UID should not.
     """
     owners = {}
     for name in "ab":
@@ -589,11 +598,12 @@ async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServ
         assert runs == ["shop/b"]
 
 
-async def test_faulty_mapping_and_changed_functions_are_logged(
+async def test_errors_in_an_update_filter_or_a_watch_mapping_are_logged(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the mapping function of `Controller.watches` or the update filter `changed` fails, the controller should log
-    the failure. An update for which `changed` raised should be reconciled.
+    """When the user's update filter (`changed=`) raises, the controller should log the error and reconcile the object
+    anyway. It should also log an invalid result from the user's function that maps a watched ConfigMap to the objects
+    to reconcile.
     """
     server.create(WEBSITES, website())
 
@@ -630,7 +640,9 @@ async def test_synchronous_reconcile_function_is_reported_and_not_retried(
 
 
 async def test_plain_function_may_return_a_coroutine(server: FakeApiServer) -> None:
-    """When the reconcile function is a plain function that returns a coroutine, it should await that coroutine."""
+    """When the reconcile function is not `async def` but returns a coroutine, the controller should await that
+    coroutine.
+    """
     server.create(WEBSITES, website())
     async with operating(server, lambda _obj, context: context.patch_status({"seen": True})):
         await asyncio.sleep(1)
@@ -693,8 +705,8 @@ async def test_retry_error_delay_replaces_the_backoff(server: FakeApiServer) -> 
 
 
 async def test_on_deleted_is_called_before_a_recreated_object_is_reconciled(server: FakeApiServer) -> None:
-    """When an object is recreated during a reconcile, it should call `on_deleted` between the old and the new object's
-    reconciles.
+    """When an object is deleted and recreated during its reconcile, the controller should finish that reconcile, call
+    the user's `on_deleted` callback, and only then reconcile the new object.
     """
     server.create(WEBSITES, website(n=1))
     log: list[str] = []
@@ -737,7 +749,9 @@ async def test_finalizer_removal_is_retried_after_a_404_for_the_resource(server:
 
 
 async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: FakeApiServer) -> None:
-    """When a reconcile deletes its own object and raises TerminalError, it should still call `on_deleted`."""
+    """When a reconcile deletes the object being reconciled and then raises TerminalError to prevent retries, the
+    controller should still report the deletion to the user's `on_deleted` callback.
+    """
     server.create(WEBSITES, website())
     gone: list[str] = []
 
@@ -754,8 +768,9 @@ async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: 
 async def test_late_delete_event_does_not_repeat_the_cleanup(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
 ) -> None:
-    """When the DELETED watch event arrives late after a finalizer was removed, the cleanup function should not run
-    again. If the event never arrives, the function should run once more, with no error in the log.
+    """When the controller has removed its finalizer and the DELETED event arrives late, the finalizer's cleanup
+    function should not run again. If the event is lost, the stale cache still shows the finalizer, so the cleanup
+    should run once more, with no error logged.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", WEBSITES), faults.Drip(1000, chunk=10_000))
@@ -805,7 +820,9 @@ async def test_concurrently_removed_finalizer_is_not_restored(
 async def test_rejected_finalizer_removal_logs_the_invalid_field(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the server rejects a finalizer's removal because the object is invalid, it should log the field."""
+    """When the API server rejects a finalizer's removal with 422 because the object's `spec.size` is invalid, the
+    controller should name that field in its log.
+    """
     server.remove_resource(WEBSITES)
     server.add_resource(WEBSITES, validate=lambda obj: [("spec.size", "must be at most 3")] if obj["spec"] else [])
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"], "uid": "u"}
@@ -836,7 +853,7 @@ async def test_terminating_object_is_ignored_after_its_cleanup(server: FakeApiSe
     assert server.get(WEBSITES, "a", namespace="shop")["metadata"]["finalizers"] == names[:1]
 
 
-async def test_resync_triggers_a_reconcile_despite_changed(server: FakeApiServer) -> None:
+async def test_resync_triggers_a_reconcile_despite_the_update_filter(server: FakeApiServer) -> None:
     """When the informer resyncs, the controller should reconcile the object, although the update filter `changed` sees
     no difference.
     """
@@ -872,8 +889,8 @@ async def test_write_that_no_informer_selects_is_not_awaited(
 
 
 async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -> None:
-    """When an informer watches two namespaces and a reconcile writes in one, the next reconcile should not wait for a
-    watch event from the other namespace.
+    """When an informer watches two namespaces and a reconcile writes in one, the idle namespace should not delay the
+    next reconcile. The controller waits for its writes to be cached, but only in the namespace that it wrote to.
     """
     server.create(WEBSITES, website())
 
@@ -889,9 +906,9 @@ async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -
         assert len(server.objects(CONFIG_MAPS)) == 1
 
 
-async def test_reconciles_continue_after_a_written_namespace_is_removed(server: FakeApiServer) -> None:
-    """When the controller is waiting for its write to reach the cache and the informer stops watching that namespace,
-    the controller should keep reconciling other objects.
+async def test_reconciles_continue_if_a_namespace_is_unwatched_right_after_a_write(server: FakeApiServer) -> None:
+    """When a reconcile writes a ConfigMap and the informer stops watching the ConfigMap's namespace before it sees the
+    write, the controller should keep reconciling other objects.
     """
     server.create(WEBSITES, website())
 
@@ -914,7 +931,9 @@ async def test_reconciles_continue_after_a_written_namespace_is_removed(server: 
 
 
 async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeApiServer) -> None:
-    """When the API server is down for ten minutes, it should reconcile the missed changes soon afterwards."""
+    """When the API server comes back after a ten-minute outage, the controller should reconcile the changes that it
+    missed within 90 s.
+    """
     server.create(WEBSITES, website())
     async with operating(server, publish, owns_config_maps):
         await asyncio.sleep(5)
@@ -970,7 +989,9 @@ async def test_objects_are_reconciled_after_an_etcd_restore(server: FakeApiServe
 async def test_only_a_repeated_conflict_is_logged_as_an_error(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When reconciles fail with 409 Conflict, it should log the first at INFO and the second at ERROR."""
+    """When a reconcile fails twice in a row with 409 Conflict, the controller should log the first failure at INFO and
+    the second at ERROR.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
     conflict = faults.status_answer(409, "Conflict", "the object has been modified")
@@ -1029,7 +1050,9 @@ async def test_write_to_an_object_deleted_meanwhile_is_logged_at_info(
 
 
 async def test_metrics_can_be_scraped_from_another_thread(server: FakeApiServer) -> None:
-    """When metrics are scraped from another thread, it should report the age of the oldest reconcile."""
+    """When a reconcile has been running for 20 s, the metric `informer_longest_run_seconds` should report that
+    duration, even if it is scraped from outside the event loop's thread.
+    """
     server.create(WEBSITES, website())
     registry = CollectorRegistry()
 
@@ -1045,8 +1068,8 @@ async def test_metrics_can_be_scraped_from_another_thread(server: FakeApiServer)
 
 
 async def test_next_reconcile_waits_for_a_cache_that_is_not_a_trigger(server: FakeApiServer) -> None:
-    """When a reconcile applies a ConfigMap while the ConfigMap watch lags, the next reconcile should wait until it is
-    cached, even if that informer was passed to neither `owns` nor `watches`.
+    """When a reconcile applies a ConfigMap and the ConfigMap informer lags, the next reconcile should wait until the
+    ConfigMap is cached, even though ConfigMap events do not trigger this controller.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", CONFIG_MAPS), faults.Drip(200, chunk=100))

@@ -64,7 +64,9 @@ async def test_patches_succeed_on_a_constantly_changing_object(server):
 
 
 async def test_concurrent_status_patches_need_one_request_each(server):
-    """When a reconcile patches its status from several tasks, it should send one request for each patch."""
+    """When a reconcile sets five conditions with concurrent calls to `Context.patch_status`, all five should be stored
+    with one request each and no retries.
+    """
     await once(
         server,
         lambda _, context: asyncio.gather(*(context.patch_status({}, Condition(one, True, "Up")) for one in "ABCDE")),
@@ -121,8 +123,8 @@ async def test_exception_group_counts_as_its_most_serious_exception(server, capl
 
 
 async def test_first_conflict_after_other_failures_is_logged_at_info(server, caplog):
-    """When a reconcile fails with RetryError and then twice with 409 Conflict, the controller should log the first
-    conflict at INFO and only the second at ERROR.
+    """When a reconcile fails for an unrelated reason and then twice with 409 Conflict, the controller should log the
+    first conflict at INFO and only the repeated conflict at ERROR.
     """
     caplog.set_level(logging.INFO, "informer.controller")
     async with operating(server, AsyncMock(side_effect=[RetryError(), CONFLICT, CONFLICT, None])):
@@ -132,8 +134,8 @@ async def test_first_conflict_after_other_failures_is_logged_at_info(server, cap
 
 @pytest.mark.parametrize("what", ["namespace", "object"])
 async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what):
-    """When writes and Events fail because the namespace is terminating or the object was deleted, it should log no
-    warning.
+    """When a reconcile's writes fail because the namespace is terminating or the reconciled object was deleted, the
+    controller should retry without logging a warning or an error.
     """
     if what == "namespace":
         namespaces = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)

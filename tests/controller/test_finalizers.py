@@ -13,9 +13,9 @@ from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operat
 NAME = "example.test/dns"
 
 
-async def test_stripped_finalizer_is_restored_despite_changed(server):
-    """When another client removes the controller's finalizer, the controller should restore it, even though its update
-    filter `changed` compares only the spec. The cleanup should then run on deletion.
+async def test_removed_finalizer_is_restored_despite_the_update_filter(server):
+    """When another client removes the controller's finalizer, the controller should restore it, even if configured to
+    reconcile only on spec changes. Deleting the object should then run the finalizer's cleanup function.
     """
     server.create(WEBSITES, website())
     clean_up = AsyncMock(return_value=None)
@@ -33,8 +33,9 @@ async def test_stripped_finalizer_is_restored_despite_changed(server):
 @pytest.mark.parametrize("metadata_only", [False, True])
 @pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
 async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadata_only):
-    """When another client relabels a terminating object during every call of the cleanup function, the controller
-    should remove its own finalizer after the second call, and keep other finalizers.
+    """When another client keeps relabelling a terminating object, the controller should still remove its own finalizer
+    and keep the others. The first 409 Conflict should rerun the finalizer's cleanup function, but the second should
+    retry only the removal.
     """
     server.create(resource, config_map(namespace="shop", finalizers=[NAME, "example.test/other"]))
     server.delete(resource, "c", namespace="shop")
@@ -53,8 +54,8 @@ async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadat
 
 
 async def test_cleanup_sees_the_last_spec(server):
-    """When a terminating object's spec changes while the cleanup function runs, the controller should call the function
-    again until it has seen the final spec. Constant status changes should not block the deletion.
+    """When a terminating object's spec changes while a finalizer's cleanup function runs, the controller should repeat
+    the cleanup with the new spec, and remove the finalizer once the spec stops changing.
     """
     server.create(WEBSITES, website(size=0))
     sizes = []
@@ -73,9 +74,10 @@ async def test_cleanup_sees_the_last_spec(server):
 
 
 @pytest.mark.parametrize(("remover", "expected"), [("the reconcile", []), ("another client", [NAME])])
-async def test_only_another_clients_removal_bypasses_changed(server, remover, expected):
-    """When another client removes the controller's finalizer during a reconcile, it should be restored, although the
-    update filter `changed` compares only the spec. If the reconcile itself removed it, it should stay removed.
+async def test_finalizer_is_restored_only_if_another_client_removed_it(server, remover, expected):
+    """When another client removes the controller's finalizer during a reconcile, the controller should restore the
+    finalizer, even if configured to reconcile only on spec changes. A finalizer that the reconcile function itself
+    removed should stay removed.
     """
     server.create(WEBSITES, website())
     removals = [{"metadata": {"finalizers": None}}]

@@ -101,8 +101,8 @@ async def test_forbidden_informer_blocks_only_its_own_controller(
 
 
 async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server: FakeApiServer) -> None:
-    """When a ConfigMap is created and the mapping function of `Controller.watches` reads a cache in which one namespace
-    has not synced, the Website in the synced namespace should still be reconciled.
+    """When a user's function maps a ConfigMap event to reconcile requests by reading a partly synced cache, the
+    controller should still reconcile the objects in the namespace that has synced.
     """
     server.forbid(WEBSITES, namespace="b")
     runs = Calls()
@@ -116,9 +116,9 @@ async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server:
 
 
 @pytest.mark.parametrize("end", ["synced", "removed"])
-async def test_keys_of_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
-    """When a namespace is added to both the Website informer and a slower informer of owned ConfigMaps, its Websites
-    should not be reconciled until the ConfigMap informer has synced that namespace or stopped watching it.
+async def test_reconciles_in_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
+    """When a controller that owns ConfigMaps starts watching another namespace, it should reconcile nothing there until
+    the ConfigMap informer has also synced that namespace, or has stopped watching it.
     """
     server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
     runs = Calls()
@@ -168,8 +168,8 @@ async def test_missing_crd_blocks_reconciles_unless_optional(
 async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a standby becomes the leader and may no longer list one of its namespaces, it should log that and reconcile
-    the other namespace without waiting for the relist to time out.
+    """When a newly elected leader relists its two namespaces and one returns 403 Forbidden, the leader should log the
+    failure and reconcile the other namespace without waiting for a timeout.
     """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 15}})
     runs = Calls()
@@ -189,8 +189,9 @@ async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
 async def test_failed_relist_delays_only_the_reconciles_that_need_it(
     server: FakeApiServer, status: int, part: str
 ) -> None:
-    """When a newly elected leader refreshes its caches and the LIST for one namespace keeps failing, the other
-    namespace should be reconciled without waiting. The failing namespace should follow after a timeout.
+    """When a newly elected leader relists its two namespaces and one LIST keeps failing, the leader should reconcile
+    the healthy namespace without waiting. After a timeout, it should reconcile the failing namespace from its existing
+    cache.
     """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 5}})
     runs = Calls()

@@ -66,7 +66,9 @@ async def test_failed_task_is_restarted_with_backoff(server: FakeApiServer, capl
 
 
 async def test_task_exits_before_the_lease_is_released(server: FakeApiServer) -> None:
-    """When the manager stops, a task should be cancelled and have cleaned up before the lease is released."""
+    """When the manager stops, it should cancel a background task registered with `Manager.task`, and wait for the task
+    to exit before releasing the leader election Lease.
+    """
     holders: list[str] = []
 
     async def follow() -> None:
@@ -85,7 +87,9 @@ async def test_task_exits_before_the_lease_is_released(server: FakeApiServer) ->
 
 
 async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
-    """When a task calls `stop()`, the manager should end without waiting for its grace period."""
+    """When a background task registered with `Manager.task` calls `Manager.stop()`, the manager should release its
+    leader election Lease promptly, instead of waiting for its shutdown timeout.
+    """
     async with managing(server.api_client(), elect=True) as manager:
         manager.task(manager.stop)
         await asyncio.sleep(2)
@@ -97,7 +101,7 @@ async def test_task_must_be_a_coroutine_function_without_arguments(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When `Manager.task` gets a function that requires an argument, it should raise TypeError. A synchronous function
-    should be called only once, and the log should say that it needs `async def`.
+    can only be detected by calling it, so the manager should then log that it needs `async def` and not retry it.
     """
     calls: list[int] = []
     async with managing(server.api_client()) as manager:
@@ -109,9 +113,9 @@ async def test_task_must_be_a_coroutine_function_without_arguments(
     assert "write `async def`" in caplog.text
 
 
-async def test_leads_is_false_right_after_a_long_blocking_call(server: FakeApiServer) -> None:
-    """When a task blocks the event loop past the Lease's renew deadline, `manager.leads` should be False as soon as the
-    task continues, and `run` should raise a NotLeaderError that blames the blocked loop.
+async def test_leadership_is_reported_lost_right_after_a_long_blocking_call(server: FakeApiServer) -> None:
+    """When a task blocks the event loop past the Lease's renew deadline, the manager should immediately report that it
+    is no longer the leader. `Manager.run()` should then raise a NotLeaderError that blames the blocked loop.
     """
     loop: Any = asyncio.get_running_loop()
     seen: list[bool] = []
@@ -130,7 +134,7 @@ async def test_leads_is_false_right_after_a_long_blocking_call(server: FakeApiSe
     assert seen == [True, False]
 
 
-async def test_leads_can_be_assigned() -> None:
+async def test_leader_status_of_a_manager_can_be_assigned_or_mocked() -> None:
     """When a user's test assigns or mocks `manager.leads`, which says whether the replica is the leader, the attribute
     should return the assigned value.
     """

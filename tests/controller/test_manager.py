@@ -138,8 +138,10 @@ async def test_stop_releases_the_lease_after_reconciles_finish(server: FakeApiSe
     assert not server.objects(LEASES)[0]["spec"].get("holderIdentity")
 
 
-async def test_lease_is_kept_if_a_reconcile_outlasts_the_grace_period(server: FakeApiServer) -> None:
-    """When a reconcile outlasts the grace period, it should cancel the reconcile and let the Lease expire."""
+async def test_lease_is_not_released_if_a_reconcile_outlasts_the_grace_period(server: FakeApiServer) -> None:
+    """When a reconcile is still running `grace_period` seconds after `Manager.stop()` was called, the manager should
+    stop anyway, and let its Lease expire instead of releasing it.
+    """
     server.create(WEBSITES, website())
 
     async def hang(_obj: KubeObject, _context: Context) -> None:
@@ -156,7 +158,9 @@ async def test_lease_is_kept_if_a_reconcile_outlasts_the_grace_period(server: Fa
 @pytest.mark.real_time
 @pytest.mark.parametrize("when", ["before the sync", "while it runs"])
 async def test_sigterm_ends_the_block_without_an_error(server: FakeApiServer, when: str) -> None:
-    """When SIGTERM arrives before or during `run`, it should end the `async with` block without an error."""
+    """When SIGTERM arrives inside an `async with Manager(...)` block, the block should exit without an exception,
+    whether or not the program has reached `manager.run()`.
+    """
     if when == "before the sync":
         server.forbid(WEBSITES)
     async with server.api_client() as api:
@@ -174,7 +178,9 @@ async def test_sigterm_ends_the_block_without_an_error(server: FakeApiServer, wh
 async def test_only_a_second_signal_terminates_the_process(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When SIGTERM arrives during a reconcile, it should let the reconcile finish, but exit on a second signal."""
+    """When the manager receives SIGTERM during a reconcile, it should let the reconcile finish. A second signal should
+    terminate the process immediately.
+    """
     server.create(WEBSITES, website())
     log: list[object] = []
     monkeypatch.setattr(os, "_exit", log.append)
@@ -193,7 +199,9 @@ async def test_only_a_second_signal_terminates_the_process(
 
 
 async def test_signal_stops_every_manager_in_the_process(server: FakeApiServer) -> None:
-    """When several managers run in one process, a signal should end them all, whichever began last or has ended before."""
+    """When two managers run in one process, SIGTERM should stop both, even if a third manager has started and stopped
+    in the meantime.
+    """
     options = {"leader_election": False, "port": None}
     async with server.api_client() as api:
         async with Manager("one", api=api, **options) as one, Manager("two", api=api, **options) as two:
@@ -252,7 +260,9 @@ async def test_endpoints_report_the_state_of_informers_and_controllers(
 
 
 async def test_repeated_event_increments_its_count(server: FakeApiServer) -> None:
-    """When a reconcile repeats an Event, it should increment one Event's count, up to the burst limit."""
+    """When a reconcile records the same Kubernetes Event 40 times, the controller should create a single Event and
+    increase its `count`. The count should stop at 25, because Events are rate limited.
+    """
     server.create(WEBSITES, website())
 
     async def report(_obj: KubeObject, context: Context) -> None:
@@ -299,7 +309,9 @@ async def test_quarantined_object_gets_an_event_with_the_fix(server: FakeApiServ
 
 @pytest.mark.parametrize("message", ["\ud800 half a character", "\N{ROCKET}" * 2_000, "line\nbreak \x00"])
 async def test_event_with_a_malformed_or_long_message_is_written(server: FakeApiServer, message: str) -> None:
-    """When an Event's message is malformed or too long, it should write the Event without failing the reconcile."""
+    """When an Event's message is very long, or contains control characters or a lone Unicode surrogate, `Context.event`
+    should still write the Event without failing the reconcile.
+    """
     server.create(WEBSITES, website())
     runs = []
 
@@ -314,7 +326,9 @@ async def test_event_with_a_malformed_or_long_message_is_written(server: FakeApi
 
 
 async def test_forbidden_events_are_logged_once(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When Events are forbidden, everything else should work, and the log say so once."""
+    """When the operator lacks the RBAC permission to create Events, a reconcile that records several Events should
+    still succeed, and the failure should be logged only once.
+    """
     server.create(WEBSITES, website())
     server.forbid(EVENTS)
     runs = []
@@ -331,7 +345,9 @@ async def test_forbidden_events_are_logged_once(server: FakeApiServer, caplog: p
 
 
 async def test_controller_added_after_start_runs_until_stop(server: FakeApiServer) -> None:
-    """When a controller is added after `start`, it should reconcile, and `stop` should close the watches."""
+    """When a controller is added to a Manager that has already started, the controller should begin reconciling.
+    `Manager.stop()` should then close all watches.
+    """
     server.create(WEBSITES, website())
     seen: list[str] = []
 
@@ -349,7 +365,9 @@ async def test_controller_added_after_start_runs_until_stop(server: FakeApiServe
 
 
 async def test_duplicate_controller_name_is_rejected(server: FakeApiServer) -> None:
-    """When two controllers have the same name, it should reject the second."""
+    """When a second controller is registered under a name that is already in use, `Manager.controller` should raise
+    ValueError.
+    """
 
     def twice(manager: Manager, _: Any) -> None:
         with pytest.raises(ValueError, match="already has a controller named 'websites'"):
@@ -361,7 +379,9 @@ async def test_duplicate_controller_name_is_rejected(server: FakeApiServer) -> N
 
 
 async def test_each_object_is_reconciled_by_exactly_one_shard(server: FakeApiServer) -> None:
-    """When replicas are sharded, exactly one should reconcile each object, also after its dependent is deleted."""
+    """When two replicas of an operator divide the objects into shards, exactly one replica should reconcile each
+    object. If a ConfigMap owned by an object is deleted, the same replica should recreate it.
+    """
     keys = [f"shop/w{number}" for number in range(12)]
     runs: list[tuple[int, str]] = []
 
@@ -411,7 +431,9 @@ async def test_shard_is_rejected_as_a_trigger_or_with_leader_election(server: Fa
 
 
 async def test_custom_elector_chooses_the_lease(server: FakeApiServer) -> None:
-    """When a `LeaderElector` is passed, it should use that elector's Lease."""
+    """When a Manager is given a `LeaderElector` as its `leader_election` argument, the manager should use that
+    elector's Lease instead of the default Lease.
+    """
     async with server.api_client() as api:
         elector = LeaderElector(api, "shared-lease", namespace="shop")
         async with operating(server, nothing, manager={"leader_election": elector}):
@@ -502,7 +524,9 @@ async def test_run_after_start_raises_if_the_lease_is_lost(server: FakeApiServer
 
 
 async def test_start_propagates_its_failure_or_cancellation(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When the port is in use or `start` is cancelled, `start` should raise, and `stop` should still return."""
+    """When `Manager.start` cannot bind its health probe port, or is cancelled, it should raise. A later `Manager.stop`
+    should still return normally.
+    """
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         manager = Manager("websites", api=api, leader_election=False, port=unused_tcp_port, handle_signals=False)
         with pytest.raises(OSError, match="address already in use"):
@@ -518,8 +542,9 @@ async def test_start_propagates_its_failure_or_cancellation(server: FakeApiServe
 
 
 async def test_failure_after_a_cancelled_start_is_not_fatal(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When `Manager.start` is cancelled and startup then fails because the port is in use, `stop` should raise that
-    error. The `on_fatal` callback, which by default ends the process, should not be called.
+    """When a caller cancels `Manager.start` and the startup, which continues in the background, cannot bind its health
+    probe port, `Manager.stop` should raise that error. The `on_fatal` callback, which by default ends the process,
+    should not be called.
     """
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         reasons: list[str] = []
@@ -540,7 +565,9 @@ async def test_failure_after_a_cancelled_start_is_not_fatal(server: FakeApiServe
 
 
 async def test_sigterm_cancels_a_pending_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When SIGTERM arrives during `start`, it should cancel `start`, and `stop` should return normally."""
+    """When SIGTERM arrives while `Manager.start` is still connecting to the cluster, that call should be cancelled, and
+    `Manager.stop` should return normally.
+    """
 
     @contextlib.asynccontextmanager
     async def never() -> AsyncIterator[object]:
@@ -576,7 +603,9 @@ async def test_failure_after_start_calls_on_fatal(server: FakeApiServer) -> None
 
 
 async def test_crashed_informer_fails_the_manager(server: FakeApiServer) -> None:
-    """When an informer's task dies unexpectedly, it should raise that error from the `async with` block."""
+    """When other code cancels the asyncio task that delivers an informer's events to a controller, the `async with
+    Manager(...)` block should raise `InformerError`.
+    """
 
     async with server.api_client() as api:
         with pytest.raises(InformerError, match="handler controller websites.* was cancelled by"):
@@ -614,8 +643,10 @@ async def test_reconcile_that_ignores_cancellation_is_fatal(server: FakeApiServe
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
-async def test_cancelled_manager_cancels_reconciles_and_keeps_the_lease(server: FakeApiServer) -> None:
-    """When the manager's task is cancelled during a reconcile, it should cancel the reconcile and let the Lease expire."""
+async def test_cancelled_manager_cancels_reconciles_without_releasing_the_lease(server: FakeApiServer) -> None:
+    """When the asyncio task that runs a `Manager` is cancelled, the manager should cancel the reconcile in progress and
+    exit without releasing its leader election Lease.
+    """
     server.create(WEBSITES, website())
     ended: list[str] = []
 
@@ -673,8 +704,8 @@ async def test_stop_returns_after_the_manager_is_cancelled_twice(server: FakeApi
 
 
 async def test_leaving_the_block_stops_run_in_another_task(server: FakeApiServer) -> None:
-    """When the `async with` block ends while another task awaits `run`, it should finish the reconciles and release the
-    Lease.
+    """When an exception ends an `async with Manager(...)` block while another task awaits `Manager.run`, the manager
+    should finish the reconcile in progress and release its Lease. `Manager.run` should then return.
     """
     server.create(WEBSITES, website())
     finished: list[str] = []
@@ -734,7 +765,9 @@ async def test_a_standby_is_ready(server: FakeApiServer, unused_tcp_port: int) -
 async def test_default_client_comes_from_kubeconfig_and_is_closed(
     server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When no client is given, one should be made from KUBECONFIG, and closed at the end."""
+    """When a `Manager` is created without an API client, it should build one from KUBECONFIG, and close that client's
+    connections at shutdown.
+    """
     monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
     server.create(WEBSITES, website())
     seen = asyncio.Event()
@@ -753,7 +786,9 @@ async def test_default_client_comes_from_kubeconfig_and_is_closed(
 
 
 async def test_events_are_flushed_at_shutdown(server: FakeApiServer) -> None:
-    """When a reconcile records an Event during the shutdown, it should still write the Event."""
+    """When a reconcile records a Kubernetes Event while the `Manager` is shutting down, the manager should send that
+    Event to the API server before exiting.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("create", EVENTS), faults.Delay(1.0))
 
@@ -767,9 +802,10 @@ async def test_events_are_flushed_at_shutdown(server: FakeApiServer) -> None:
     assert [event["message"] for event in server.objects(EVENTS)] == ["the last word"]
 
 
-async def test_unentered_manager_and_decoding_informer_raise_with_the_fix(server: FakeApiServer) -> None:
-    """When `Manager.run` is called outside `async with`, or a controller's informer uses `decode=` where `model=` is
-    needed, the error should explain the mistake.
+async def test_running_an_unstarted_manager_or_reconciling_decoded_values_raises(server: FakeApiServer) -> None:
+    """When `Manager.run` is called outside `async with`, it should raise an error saying that the manager has not been
+    started. A second mistake, a controller whose informer turns objects into strings with `decode=`, should raise a
+    TypeError that recommends a typed class (`model=`).
     """
     server.create(WEBSITES, website())
     async with server.api_client() as api:
@@ -800,7 +836,9 @@ async def test_lease_is_kept_if_a_write_is_aborted_at_shutdown(server: FakeApiSe
 
 
 async def test_reconcile_can_stop_its_manager(server: FakeApiServer) -> None:
-    """When a reconcile calls `stop`, it should shut down and release the Lease without a deadlock."""
+    """When a reconcile function awaits `Manager.stop` on its own manager, the manager should shut down and release its
+    Lease without a deadlock.
+    """
     server.create(WEBSITES, website())
     managers: list[Manager] = []
 
@@ -832,7 +870,9 @@ async def test_run_raises_the_error_of_a_crashed_worker(server: FakeApiServer, m
 
 
 async def test_probes_are_served_to_the_end(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a reconcile is finishing during the shutdown, it should keep serving the probes."""
+    """When a `Manager` is shutting down and still waiting for a reconcile to finish, it should keep responding to
+    `/livez` with 200.
+    """
     server.create(WEBSITES, website())
     ended = []
 

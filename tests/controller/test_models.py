@@ -57,7 +57,7 @@ def manager_of(api: Any) -> Manager:
     return Manager("websites", api=api, leader_election=False, port=None, handle_signals=False, options=options)
 
 
-async def test_readers_get_instances(server: FakeApiServer) -> None:
+async def test_lister_indexes_and_handlers_deliver_instances_of_the_model_class(server: FakeApiServer) -> None:
     """When an informer has `model=SomeClass`, its lister, indexes, handlers and `changes()` should all deliver
     instances of that class. Invalid objects should be quarantined (left out of the lister's results).
     """
@@ -90,8 +90,8 @@ async def test_readers_get_instances(server: FakeApiServer) -> None:
 
 
 async def test_unusable_model_is_rejected_without_starting_an_informer(server: FakeApiServer) -> None:
-    """When `model=` is combined with `decode=`, is not a model class, or requires a spec despite `metadata_only=True`,
-    `factory.informer` should raise and start no informer.
+    """When `factory.informer` cannot parse objects into the class given as `model=`, it should raise and start no
+    informer. For example, a class with a mandatory `spec` cannot be used with `metadata_only=True`.
     """
     async with server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(TypeError, match="model= or decode=, not both"):
@@ -249,8 +249,9 @@ async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: Fa
 
 
 async def test_error_about_decode_recommends_a_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a controller is given an informer whose `decode` function returns, for example, a string instead of a
-    KubeObject, the error should recommend `model=`. It is raised by `Manager.controller`, and logged for `owns`.
+    """When an informer's `decode=` function turns objects into strings or dicts, `Manager.controller` should reject
+    that informer with a TypeError that recommends a typed class (`model=`). If such an informer is passed to
+    `Controller.owns`, the same advice should be logged.
     """
 
     def name_of(obj: KubeObject) -> str:
@@ -292,8 +293,9 @@ async def test_invalid_secret_is_logged_without_its_values(
 async def test_part_of_a_model_is_written_as_it_was_read(
     server: FakeApiServer, library: str, typed: bool, caplog: Any
 ) -> None:
-    """When the spec of a model instance is written to a status or to another object, it should keep the JSON keys that
-    were read, such as `podIP`, and encode durations like "5m0s". An apply should omit fields that are None.
+    """When a reconcile copies a spec, parsed into a dataclass or attrs class, to a status or another object, the
+    written JSON should keep the original keys, such as `podIP`. Durations should be written in Go's format, such as
+    "5m0s".
     """
     waits = (tuple[timedelta, ...], (timedelta(minutes=5),))
     part = make(library, pod_ip=(str, ""), from_=(str, ""), max_waits=waits, node_name=(str | None, None))
@@ -318,9 +320,9 @@ async def test_part_of_a_model_is_written_as_it_was_read(
     assert caplog.text == ""
 
 
-async def test_write_only_class_is_encoded_like_the_model(server: FakeApiServer) -> None:
-    """When a controller uses `model=` and writes a status class that is not part of that model, it should still use
-    camelCase keys and Go durations, such as `lastWait: 1h0m0s`.
+async def test_separate_status_class_is_written_with_camel_case_and_go_durations(server: FakeApiServer) -> None:
+    """When a controller parses objects into one class (`model=`) and writes their status with an unrelated attrs class,
+    `Context.patch_status` should use camelCase keys and Go durations, such as `lastWait: 1h0m0s`.
     """
 
     @attrs.frozen

@@ -73,8 +73,8 @@ async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str
 
 
 def test_constructed_404_means_gone_unless_the_resource_is_unserved() -> None:
-    """When code constructs `ApiError(status=404)` without a response, `is_gone` should be true. It should be false for
-    a 500, and for the error that reports an unserved resource.
+    """When code constructs `ApiError(status=404)` without an HTTP response, `is_gone` should report that the object was
+    deleted. It should not do so for a 500, or for a 404 which means that the whole resource type is missing.
     """
     assert is_gone(ApiError("x", status=404))
     assert not is_gone(ApiError('pods "a" not found', status=500))
@@ -83,7 +83,9 @@ def test_constructed_404_means_gone_unless_the_resource_is_unserved() -> None:
 
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT)
 async def test_a_finalizer_retries_its_delete(server: FakeApiServer, case: str) -> None:
-    """When a proxy responds to a finalizer's delete with a 404, the delete should be retried and leave nothing behind."""
+    """When a finalizer's cleanup function tries to delete a ConfigMap and gets a 404 from a proxy, the controller
+    should retry until the ConfigMap is deleted. Such a 404 does not prove that the ConfigMap is gone.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, {"metadata": {"name": "a", "namespace": "shop"}})
 

@@ -232,8 +232,9 @@ TROUBLES = st.tuples(
 )  # a change during the last pass
 @given(st.lists(TROUBLES, min_size=3, max_size=12))
 def test_operator_converges_after_random_faults(troubles: list[tuple[str, str, int, float]]) -> None:
-    """When random faults occur, it should converge, never overlap reconciles or tasks, write only as the leader, and
-    still need only two reconciles for a new Website.
+    """When an operator with two replicas suffers random faults, such as outages, conflicts and lost Leases, it should
+    reach the desired state once they end. The replicas should never work at the same time, and only the leader should
+    write.
     """
 
     async def play() -> None:

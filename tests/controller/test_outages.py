@@ -57,8 +57,9 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
 async def test_reconciles_resume_soon_after_an_outage(
     server: FakeApiServer, replicas: int, outage: int, refusals: int
 ) -> None:
-    """When an API server outage ends, the operator should reconcile within 10 s, even if each informer's first request
-    still fails. A single replica gets 15 s more, because it has restarted and must wait for its old Lease to expire.
+    """When an API server outage ends, the operator should reconcile within 10 s, even if an informer's first request
+    still fails. A lone replica gets 15 s more: losing leadership in the outage restarts it, so it must wait for its old
+    Lease to expire.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.
@@ -74,7 +75,9 @@ async def test_reconciles_resume_soon_after_an_outage(
 
 @pytest.mark.long
 async def test_new_leader_skips_the_backoff_of_its_informers(server: FakeApiServer) -> None:
-    """When a standby gets the lease while an informer is backing off, it should list at once."""
+    """When a standby replica becomes the leader while one of its informers is backing off after errors, that informer
+    should retry at once.
+    """
     async with deployed(server, 2) as (deployment, worked):
         rule = server.faults.add(match(resource=WEBSITES), DOWN, times=None)
         await deployment.outage(0)
@@ -93,8 +96,8 @@ async def test_new_leader_skips_the_backoff_of_its_informers(server: FakeApiServ
 async def test_informer_keeps_its_backoff_after_retry_after_or_without_an_outage(
     server: FakeApiServer, status: int, retry_after: int | None, outage: int, retries: bool
 ) -> None:
-    """When Lease renewals succeed again after an outage, an informer that is backing off should retry early, unless it
-    got a 429 or a long Retry-After. Without an outage, it should keep its backoff.
+    """When a successful Lease renewal shows that an API server outage is over, an informer that is backing off should
+    retry early. The informer should keep waiting if it got a 429 or a long Retry-After, or if renewals never failed.
     """
     async with deployed(server, 1) as (deployment, _):
         refusal = faults.status_answer(status, "", "no", retry_after=retry_after)

@@ -26,9 +26,9 @@ def resize(server, size):
 @pytest.mark.parametrize("lag", [0, 2])
 @pytest.mark.parametrize("verb", ["patch", "patch_status"])
 async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
-    """When a user edits the spec during a reconcile that then sends a no-op patch and fails, the edit should be
-    reconciled. The patch's response has the edit's resourceVersion, which must not be mistaken for the controller's own
-    write.
+    """When a user edits the spec just before a failing reconcile sends a no-op patch, the controller should reconcile
+    that edit. The patch's response carries the edit's resourceVersion, so the edit could be mistaken for the
+    controller's own write.
     """
     sizes = []
 
@@ -56,7 +56,9 @@ async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
 
 
 async def test_own_edit_does_not_shorten_a_requested_delay(server):
-    """When a reconcile changes the spec and raises RetryError with a delay, it should wait for that delay."""
+    """When a reconcile patches its object's spec and then raises `RetryError(delay=60)`, the controller should not
+    retry early because of that spec change.
+    """
 
     async def reconcile(site, context):
         await context.patch({"spec": {"size": site["spec"]["size"] + 1}})
@@ -107,7 +109,9 @@ async def test_failure_count_restarts(server, event):
 
 @pytest.mark.parametrize("kind", ["controller", "singleton", "task"])
 async def test_first_unexpected_exception_has_a_traceback(server, caplog, kind):
-    """When unexpected exceptions follow a RetryError, it should log a traceback for the first of them only."""
+    """When a reconcile or background task alternates between requesting a retry with `RetryError` and crashing with
+    KeyError, the log should have a traceback for the first KeyError, but not the second.
+    """
     function = AsyncMock(side_effect=[RetryError(), KeyError(), RetryError(), KeyError(), None])
 
     async def call(*_arguments):
@@ -123,7 +127,9 @@ async def test_first_unexpected_exception_has_a_traceback(server, caplog, kind):
 
 
 async def test_traceback_is_logged_again_after_a_success(server, caplog):
-    """When a reconcile fails again after a success, it should log another traceback."""
+    """When an object's reconcile fails, succeeds and later fails again, the controller should log a traceback for both
+    failures.
+    """
 
     async def reconcile(site, context):
         await context.patch_status({"size": site["spec"]["size"]})

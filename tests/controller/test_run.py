@@ -15,7 +15,9 @@ from informer.testing import FakeApiServer, run
 def test_error_after_a_timeout_is_redacted_only_for_secrets(
     resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a reconcile raises after its timeout, it should log the error's message unless the object is a Secret."""
+    """When a reconcile is cancelled by its timeout and raises an exception in its `finally` block, the controller
+    should log that exception's message, unless the reconciled object is a Secret.
+    """
     content = "hunter2"
 
     async def reconcile(_obj: KubeObject, _context: Context) -> None:

@@ -43,7 +43,9 @@ async def test_unreleased_lease_does_not_end_the_process(server, renew_deadline)
 
 
 async def test_standby_that_lost_the_race_releases_nothing(server, caplog):
-    """When a standby that once lost the race for the Lease stops during an outage, it should stop at once."""
+    """When a replica has lost the race to create the Lease, `Manager.stop` should return at once even if the API server
+    is unresponsive, because there is no Lease to release.
+    """
 
     async def be_faster(_exchange, proceed):
         spec = {"holderIdentity": "other", "leaseDurationSeconds": 60}
@@ -59,7 +61,9 @@ async def test_standby_that_lost_the_race_releases_nothing(server, caplog):
 
 
 async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
-    """When `run()` is cancelled and called again, `stop()` should still wait for the reconcile in progress."""
+    """When `Manager.run` is cancelled and then called again, `Manager.stop` should still wait for the reconcile in
+    progress.
+    """
     finished = []
 
     async def reconcile(context):

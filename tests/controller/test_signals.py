@@ -18,7 +18,9 @@ from tests.controller.operating import LEASES
 async def test_signal_stops_the_manager_without_loop_signal_handlers(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, number: signal.Signals
 ) -> None:
-    """When the loop has no signal handlers, as on Windows, a signal should still end the manager and release its lease."""
+    """When the event loop does not support `add_signal_handler`, as on Windows, a `Manager` should catch SIGINT and
+    SIGTERM through the `signal` module, shut down and release its Lease.
+    """
     for method in ("add_signal_handler", "remove_signal_handler"):
         monkeypatch.setattr(asyncio.get_running_loop(), method, Mock(side_effect=NotImplementedError))
     before = signal.getsignal(number)

@@ -43,8 +43,8 @@ async def test_requeue_interval_is_independent_of_the_object_count(server: FakeA
 
 @pytest.mark.parametrize("options", [{}, {"decode": lambda obj: obj["spec"]}], ids=["objects", "decoded"])
 async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer, options: dict[str, Any]) -> None:
-    """When watched objects change, or `add()` is called, several times during one reconcile of a singleton (a reconcile
-    loop that is tied to no object), exactly one more reconcile should follow.
+    """When a singleton (a reconcile loop that is tied to no object) is triggered several times during one reconcile, it
+    should run exactly once more. This applies both to watch events and to manual calls of `singleton.add()`.
     """
     passes = Passes(seconds=10)
     async with managing(server.api_client()) as manager:
@@ -60,8 +60,9 @@ async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer,
 
 
 async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: FakeApiServer) -> None:
-    """When `manager.singleton(...).watches` has a `changed` filter that compares the spec, a status update should
-    trigger no reconcile, but a spec edit, an object that becomes invalid and a deletion should.
+    """When a singleton (a reconcile loop that is tied to no object) watches objects with a `changed=` filter on their
+    spec, it should ignore status updates. It should still run when an object's spec is edited, or the object becomes
+    invalid or is deleted.
     """
     server.create(WEBSITES, website())
     passes = Passes()
@@ -78,8 +79,9 @@ async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: 
 
 
 async def test_singleton_sees_its_own_writes(server: FakeApiServer) -> None:
-    """When the reconcile function of `Manager.singleton` applies ConfigMaps while the watch lags, each reconcile should
-    find the earlier ConfigMaps in the cache. They should have no owner reference.
+    """When a singleton (a reconcile loop that is tied to no object) applies ConfigMaps while the watch lags, each
+    reconcile should find the earlier ConfigMaps in the cache. With no reconciled object to own them, they should have
+    no owner reference.
     """
     server.faults.add(match("watch"), faults.Drip(500, chunk=100), times=None)
     seen: list[int] = []
@@ -99,8 +101,8 @@ async def test_singleton_sees_its_own_writes(server: FakeApiServer) -> None:
 
 
 async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function registered with `Manager.singleton` before `start` raises and then times out, it should be
-    retried, with the error in the log and each result counted in `informer_reconcile_total`.
+    """When a singleton (a reconcile loop that is tied to no object) first raises and then times out, it should be
+    retried until it succeeds. The exception should be logged, and each result counted in `informer_reconcile_total`.
     """
     registry = CollectorRegistry()
 

@@ -9,8 +9,10 @@ from tests.controller.managing import Calls
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, reference, website
 
 
-async def test_former_owner_of_a_quarantined_dependent_is_reconciled(server):
-    """When one update makes a dependent invalid and removes its owner reference, it should reconcile the old owner."""
+async def test_former_owner_of_an_invalid_dependent_is_reconciled(server):
+    """When a single update makes an owned ConfigMap fail validation and removes its owner reference, the controller
+    should reconcile the former owner.
+    """
     owner = server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(owner)]))
     calls = Calls()

@@ -42,8 +42,9 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
 async def test_unselected_object_gets_a_warning_by_default(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object with the controller's finalizer stops matching the label selector and is later deleted, its
-    cleanup should not run by default. One warning and one Event should suggest the finalizer option `unselected=True`.
+    """When an object with a controller's finalizer stops matching the label selector and is later deleted, the
+    controller should not finalize it by default. One warning and one Event should suggest `unselected=True`, the option
+    that finalizes such objects too.
     """
     for name in ("w", "freed", "deleted"):
         create(server, name)
@@ -63,8 +64,9 @@ async def test_unselected_object_gets_a_warning_by_default(
 
 
 async def test_unselected_object_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
-    """When a finalizer has `unselected=True` and an object stops matching the label selector, the controller should
-    open a second watch, and close it once that object has been deleted and finalized.
+    """When an object stops matching the label selector of a controller that also finalizes non-matching objects
+    (`unselected=True`), the controller should open an extra watch to see that object's deletion. That watch should
+    close once the object is finalized.
     """
     create(server)
     create(server, "plain")
@@ -82,9 +84,9 @@ async def test_unselected_object_is_watched_only_until_it_is_finalized(server: F
 
 
 async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServer) -> None:
-    """When a finalizer has `unselected=True` and objects outside the label selector are already terminating at startup,
-    the cleanup function should get each full object, or a `QuarantinedObject` if it is invalid, and be retried with
-    backoff.
+    """When a controller also finalizes objects outside its label selector (`unselected=True`), it should finalize those
+    that are already terminating at startup, and retry a failed cleanup. The cleanup function should get the full
+    object, or a `QuarantinedObject` for an invalid one.
     """
     for name, timeout in (("good", "1m"), ("bad", "1")):
         server.create(WEBSITES, named(f"a/{name}", finalizers=[FINALIZER]) | {"spec": {"timeout": timeout}})
@@ -124,8 +126,8 @@ async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServ
 
 
 async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
-    """When a per-node controller has the field selector `status.phase=Running,spec.nodeName=here` and
-    `unselected=True`, it should finalize a deleted pod of its node that is not Running, but no pod of another node.
+    """When a controller selects one node's Running pods but also finalizes non-matching objects (`unselected=True`), it
+    should finalize a deleted pod on that node that is not Running. Pods on other nodes should still be left alone.
     """
     server.add_resource(PODS)
     for node in ("here", "there"):
@@ -142,8 +144,8 @@ async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiS
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(server: FakeApiServer, seed: int) -> None:
-    """When objects randomly enter and leave the label selector while watches expire and requests fail, a finalizer with
-    `unselected=True` should run for every deleted object and for no other.
+    """When a controller also finalizes objects outside its label selector (`unselected=True`), it should finalize every
+    deleted object and no other, despite random label changes, expired watches and failed requests.
     """
     rng, calls, deleted = random.Random(seed), Calls(), set()
     for name in "uvwxyz":
@@ -170,8 +172,9 @@ async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(ser
 
 
 async def test_object_that_was_never_valid_is_finalized_after_it_is_unselected(server: FakeApiServer) -> None:
-    """When an object that has always been invalid leaves the label selector and is then deleted, a finalizer with
-    `unselected=True` should still clean it up. The `on_deleted` callback should not be called.
+    """When an invalid object stops matching the label selector and is then deleted, a controller that also finalizes
+    non-matching objects (`unselected=True`) should finalize it. The object was never valid, so the `on_deleted`
+    callback should not be called.
     """
     server.create(WEBSITES, named("a/w", labels={"ours": "yes"}, finalizers=[FINALIZER]) | {"spec": {"timeout": "1"}})
     finalized = Calls()

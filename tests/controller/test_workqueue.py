@@ -197,8 +197,9 @@ async def test_early_failure_keeps_the_scheduled_retry() -> None:
 
 
 async def test_key_added_during_a_failure_is_due_at_once() -> None:
-    """When a key is added to the `WorkQueue` during an attempt that then fails, it should be processed again at once.
-    If that attempt fails too, the retry delay should not grow.
+    """When a `WorkQueue` key is added again while it is being processed, and the processing fails, the key should be
+    due again at once. If this early attempt fails too, the backoff should not grow, because only scheduled retries
+    increase it.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
@@ -229,8 +230,8 @@ async def test_early_success_cancels_the_retry() -> None:
 
 
 async def test_a_busy_object_does_not_push_its_backoff_up() -> None:
-    """When two keys in a `WorkQueue` always fail and one is also added ten times a second, the extra attempts should
-    not inflate its failure count, which determines the backoff.
+    """When a `WorkQueue` key always fails and is added ten times a second, its failure count should grow no faster than
+    that of a failing key added only once. The count determines the backoff.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     failures = {"quiet": 0, "busy": 0}
@@ -303,9 +304,9 @@ async def test_every_fifth_key_is_the_oldest() -> None:
     assert all(key >= 0 for index, key in enumerate(seen) if index % 5 != 4)
 
 
-async def test_a_raised_key_is_as_old_as_before() -> None:
-    """When a key in a `WorkQueue` is added again with a higher priority, it should keep its arrival time, so that the
-    fifth `get`, which serves the oldest key, still returns it.
+async def test_raising_the_priority_of_a_key_keeps_its_arrival_time() -> None:
+    """When the oldest key in a `WorkQueue` is added again with a higher priority, it should still count as the oldest.
+    To prevent starvation, every fifth `get` returns the oldest key regardless of priority.
     """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("old", priority=-100)

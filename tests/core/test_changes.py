@@ -22,9 +22,9 @@ def test_gc_does_not_track_changes_of_kube_objects(change: Change[KubeObject]):
     assert not gc.is_tracked(change)
 
 
-def test_gc_tracks_changes_of_decoded_objects():
-    """When an Added event forms a reference cycle with an instance of a user's class, Python's garbage collector should
-    track the event.
+def test_python_gc_tracks_an_event_that_holds_a_users_object():
+    """When user code stores an informer's `Added` event on the object that the event carries, Python's garbage
+    collector should track the event. Otherwise that reference cycle would leak.
     """
 
     class Decoded:

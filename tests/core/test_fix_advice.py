@@ -32,8 +32,9 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
     ],
 )
 def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
-    """When an invalid field is a duration or an enum, `advice()` should suggest a short kubectl patch that does not
-    escape the new value with sed. The short command should send the same value as the one from `fix_commands()`.
+    """When an object has an invalid duration or enum field, the repair advice shown to people should be a short
+    `kubectl patch` without a shell pipeline. That command should send the same value as the longer one generated for
+    scripts.
     """
     invalid = entry(*problems(check, spec))
     (shown,) = fix_commands.advice(invalid).commands
@@ -59,8 +60,8 @@ def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec:
     ],
 )
 def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
-    """When a kubectl patch for an invalid field would need a shell pipeline to escape the new value, `advice()` should
-    suggest kubectl edit instead. `fix_commands()` should still return the patch.
+    """When an invalid field takes a value that must be escaped or checked in the shell, such as an arbitrary string,
+    the repair advice shown to people should be `kubectl edit`. Scripts should still get a `kubectl patch`.
     """
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
@@ -68,8 +69,9 @@ def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, sp
 
 
 def test_status_is_edited_through_the_subresource() -> None:
-    """When `advice` suggests kubectl edit for a status field, it should add `--subresource=status`, and for a custom
-    resource fall back to a plain edit.
+    """When the library suggests `kubectl edit` to repair an invalid status field, the command should have
+    `--subresource=status`. For a custom resource, which may lack that subresource, a plain edit should run if the first
+    one fails.
     """
     status = Problem(("status", "host"), "5", "no", expected_types=("string",))
     assert fix_commands.advice(entry(DRAIN, status)).commands == (EDIT, f"{EDIT} --subresource=status || {EDIT}")
@@ -79,9 +81,11 @@ def test_status_is_edited_through_the_subresource() -> None:
 
 @pytest.mark.parametrize(("path", "reason"), [((), "no fix command: why"), (("a",), "no fix command for a: why")])
 @pytest.mark.parametrize("key", ["a/b", "not a name"])
-def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, key: str) -> None:
-    """When an object's only validation error is marked as not patchable (`no_command="why"`), `advice()` should not
-    suggest kubectl edit either. `gap()`, which explains why there is no command, should give that reason.
+def test_unpatchable_error_gets_an_explanation_instead_of_kubectl_edit(
+    path: tuple[str, ...], reason: str, key: str
+) -> None:
+    """When a validator declares that no command can repair an object's only error, the library should not suggest
+    `kubectl edit` either, and should give the validator's reason instead.
     """
     invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
@@ -89,17 +93,17 @@ def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, k
 
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
 def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: str, sent: object) -> None:
-    """When a missing field has no known type, the suggested kubectl patch should send `VALUE=3` as JSON and
-    `VALUE=http` as a string.
+    """When the library generates a `kubectl patch` to add a missing field of unknown type, the command should send user
+    input such as `3` or `["http"]` as JSON, and `http` as a string.
     """
     (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
     assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
 
 
 @pytest.mark.long
-def test_only_one_json_value_passes(shell: Shell) -> None:
-    """When the suggested kubectl command repairs an array field, it should produce a valid patch only if `$VALUE` is
-    exactly one JSON value, and not for input such as `1,"b":2`.
+def test_array_repair_accepts_only_a_single_json_value(shell: Shell) -> None:
+    """When the library generates a `kubectl patch` to repair an array field, the patch should be valid JSON only if the
+    user supplies exactly one JSON value. Input such as `1,"b":2` must not add a second field.
     """
     chance = random.Random(1)
     pieces = [*'[]{},:"\\ \n', "0", "1", "-", ".5", "e3", '"a"', '"b":', "true", "null", "[1]", '{"a":[]}', "#", "x"]
@@ -129,8 +133,9 @@ def stored_for(shell: Shell, path: str, typed: str) -> object:
 
 
 def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
-    """When the suggested kubectl patch is given a number that would change if stored as a number, such as the version
-    1.30, it should send a string. Other numbers should stay numbers.
+    """When the library generates a `kubectl patch` to add a missing field and the user supplies `1.30`, the command
+    should send a string, because a number would become 1.3. Input that loses nothing, such as `5`, should stay a
+    number.
     """
     for typed in ["1.30", "1.0", "0.0", "1e3", "-0", "9" * 19, "0.0000001", "1.0000000000000001", "0." + "1" * 18]:
         assert stored_for(shell, "spec.version", typed) == typed
@@ -142,8 +147,8 @@ def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
     "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
 )
 def test_label_or_annotation_is_sent_as_a_string(shell: Shell, path: str) -> None:
-    """When the suggested kubectl patch adds a label or annotation, it should send even 4711 or true as a string, and
-    not quote an already quoted value again.
+    """When the library generates a `kubectl patch` to add a missing label or annotation, the command should send even
+    `4711` or `true` as a string. Input that is already quoted should not be quoted again.
     """
     for typed in ["4711", "true", "null", '{"a": "b"}']:
         assert stored_for(shell, path, typed) == typed

@@ -125,8 +125,8 @@ VERSION = {"op": "test", "path": "/metadata/resourceVersion", "value": "7"}
     ],
 )  # fmt: skip
 def test_json_patch_replaces_an_unsafe_merge_patch(problem, patch):
-    """When a merge patch would replace too much, such as a whole list, `fix_commands()` should use a JSON patch that
-    tests the old value first.
+    """When a merge patch cannot safely repair an invalid field, such as one list item, the library should suggest
+    `kubectl patch --type=json`. Before overwriting a value, the patch should test that value or the resourceVersion.
     """
     (command,) = entry(problem).fix_commands()
     assert "--type=json" in shlex.split(command)
@@ -161,8 +161,8 @@ NO_TEXT = [
 @pytest.mark.parametrize("expected", NO_TEXT)
 @pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: object):
-    """When an invalid field must be a number, object or list, the suggested kubectl patch should send the new value
-    unquoted.
+    """When the library generates a `kubectl patch` to repair a field that must be a number, object or list, the command
+    should insert the user's value without quotes.
     """
     (command,) = entry(Problem(path, '"3"', "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], json.dumps(value)))
@@ -177,8 +177,9 @@ def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: o
 )  # fmt: skip
 @pytest.mark.parametrize("path", [("spec", "size"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
-    """When an invalid field must be a string, the suggested kubectl patch should quote the new value. If other types
-    are valid too, as for IntOrString, it should accept JSON.
+    """When the library generates a `kubectl patch` to repair a string field, the command should put the user's value in
+    quotes. If the field allows other types too, as IntOrString does, input that is already JSON should be inserted
+    unchanged.
     """
     (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
@@ -198,8 +199,8 @@ def test_field_name_with_an_emoji_uses_a_merge_patch():
 
 
 def test_patch_tests_the_exact_digits_of_a_number():
-    """When the invalid value is a number such as 1.000000009e+09, the `test` operation of the suggested JSON patch
-    should contain the number exactly as it is stored.
+    """When the library generates a JSON patch to replace an invalid number such as 1.000000009e+09, the patch's `test`
+    operation should spell the number exactly as it is stored.
     """
     (command,) = entry(Problem(("spec", "l", 0), "1.000000009e+09", "no")).fix_commands()
     assert '"value":1.000000009e+09}' in command
@@ -241,9 +242,9 @@ def test_field_inside_a_replaced_value_is_not_patched():
         ([Problem(("spec", "\U0001f600"), "{}", "odd")], "a/b", "7", "no patch can carry"),
     ],
 )
-def test_missing_command_is_explained(problems, key, version, says):
-    """When no kubectl patch can be suggested, for example because the error does not say which field is invalid,
-    `fix_commands()` should be empty and `gap()` should return the explanation.
+def test_reason_is_given_if_no_repair_command_can_be_generated(problems, key, version, says):
+    """When the library cannot generate a `kubectl patch` to repair an invalid object, for example because validation
+    did not name a field, it should offer no command and explain why.
     """
     bad = entry(*problems, key=key, version=version)
     assert bad.fix_commands() == ()
@@ -251,8 +252,8 @@ def test_missing_command_is_explained(problems, key, version, says):
 
 
 def test_problems_without_a_path_are_counted_but_not_patched():
-    """When an object has two validation errors and only one names a field, `fix_commands()` should return one kubectl
-    patch. The explanation from `gap()` should say that "1 of 2 problems" has no command.
+    """When an object has two validation errors and only one names a field, the library should suggest one `kubectl
+    patch`, and explain that it has no repair for "1 of 2 problems".
     """
     bad = entry(DRAIN, Problem((), "", "ValueError"))
     assert len(bad.fix_commands()) == 1
@@ -261,8 +262,8 @@ def test_problems_without_a_path_are_counted_but_not_patched():
 
 
 def test_a_sensitive_object_is_guarded_by_its_version():
-    """When the invalid object is a Secret, the suggested JSON patch should test the resourceVersion instead of
-    revealing the old value.
+    """When the library generates a JSON patch to repair an invalid Secret, the patch should test the resourceVersion
+    instead of the old value, so that the value is not revealed.
     """
     bad = entry(Problem(("data", "a.b"), '"planted"', "no", DURATION), resource=Resource.parse("secrets.v1"))
     assert payload(bad.fix_commands()[0]) == [
@@ -399,9 +400,9 @@ def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: li
         ((), "1.5e3", 1500),
     ],
 )
-def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
-    """When a user runs a suggested kubectl patch with quotes or backslashes in `$VALUE`, it should send exactly that
-    string. If the field also accepts integers, `VALUE=-5` should be sent as a number.
+def test_repair_command_preserves_quotes_and_backslashes_in_a_string(shell: Shell, types, typed: str, sent: object):
+    """When the library generates a `kubectl patch` to repair a string field, the command should send the user's input
+    exactly, including quotes and backslashes. If the field also accepts integers, `-5` should be sent as a number.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
@@ -411,8 +412,8 @@ def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
 
 @pytest.mark.parametrize("types", [("string",), ("integer", "string")])
 def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
-    """When the suggested kubectl command needs sed to escape the value and sed is not installed, it should produce an
-    invalid patch instead of storing an empty value.
+    """When a generated `kubectl patch` command escapes the user's input with sed and sed is not installed, the command
+    should produce an unparsable patch instead of storing an empty value.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
@@ -421,8 +422,8 @@ def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
 
 
 def test_two_commands_do_not_share_a_value(shell: Shell):
-    """When the spec and the status each need a kubectl patch, the two commands should take their values from different
-    shell variables.
+    """When an object has invalid fields in both spec and status, the library should suggest two `kubectl patch`
+    commands that read their replacement values from different shell variables.
     """
     bad = entry(DRAIN, Problem(("status", "lastSeen"), "0", "no string", "time"))
     first, second = ("VALUE1=10m; " + command for command in bad.fix_commands())
@@ -435,7 +436,9 @@ def test_two_commands_do_not_share_a_value(shell: Shell):
 @pytest.mark.long
 @given(st.lists(st.text(max_size=5) | st.integers(0, 99), max_size=5))
 def test_pointers_lead_back_to_the_path(path: list[str | int]):
-    """When any path is written as a JSON pointer, reading that should give the path again."""
+    """When a field path such as `["spec", "a/b", 0]` is converted to a JSON pointer (RFC 6901), splitting and
+    unescaping the pointer should give back the same segments.
+    """
     parts = fix_commands.pointer(path).split("/")[1:]
     assert [part.replace("~1", "/").replace("~0", "~") for part in parts] == [str(part) for part in path]
 
@@ -449,17 +452,18 @@ def at(tree: object, path: FieldPath) -> object:
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
 def test_expected_types_determine_quoting(expected: str, types, sent: object):
-    """When a validation error has `expected_types=("string",)`, the suggested kubectl patch should send 3 as a string,
-    and with "integer" as a number. The free-text description in `expected` should have no effect.
+    """When the library generates a `kubectl patch` to repair a field, it should decide whether to quote the user's
+    value from the validation error's list of allowed JSON types. The error's free-text description should have no
+    effect.
     """
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
     assert ("--type=json" in command) is (len(types) > 1)  # in which kubectl takes a text without quotes
 
 
-def test_field_with_no_command_is_not_patched():
-    """When one invalid field is marked as not patchable (`no_command="it is a list"`), `fix_commands()` should patch
-    only the other invalid fields. `gap()` should explain why that field was left out.
+def test_repair_command_omits_an_unpatchable_field_and_says_why():
+    """When an object has two invalid fields and a validator declares one of them unpatchable, the library should
+    suggest a `kubectl patch` for only the other, and give the validator's reason.
     """
     bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
     assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]

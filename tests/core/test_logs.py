@@ -99,7 +99,7 @@ class TwoLines:
 
 
 @pytest.mark.parametrize("call", [("a\nb",), ("a\n%s", "b"), ("%r", TwoLines()), ("%(text)s", {"text": "a\nb"})])
-def test_message_is_escaped_whole_if_no_argument_is_the_cause(
+def test_newline_from_a_format_string_repr_or_named_argument_is_escaped(
     caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]
 ) -> None:
     """When a line break comes from a log call's format string, a `%r` or a named argument, the whole formatted message

@@ -56,8 +56,10 @@ def test_start_and_close_enter_and_exit_the_context_manager():
         thread.call(int)
 
 
-def test_start_raises_the_error_of_entering():
-    """When entering its async context manager raises, `LoopThread.start` should raise the same exception."""
+def test_start_reraises_an_exception_from_aenter():
+    """When `LoopThread` runs an async context manager in a background thread and `__aenter__` raises an exception,
+    `start()` should raise that exception to its caller.
+    """
 
     @asynccontextmanager
     async def failing():
@@ -69,8 +71,8 @@ def test_start_raises_the_error_of_entering():
 
 
 def test_ctrl_c_cancels_a_hanging_start():
-    """When Ctrl-C arrives while `LoopThread.start` hangs in its context manager, it should abort with
-    KeyboardInterrupt.
+    """When `LoopThread` runs an async context manager in a background thread and `__aenter__` never returns, Ctrl-C
+    should abort the waiting `start()` call with KeyboardInterrupt.
     """
 
     @asynccontextmanager
@@ -85,8 +87,8 @@ def test_ctrl_c_cancels_a_hanging_start():
 
 
 def test_only_the_first_close_raises_the_exit_error():
-    """When exiting its async context manager raises, `LoopThread.close` should raise that exception on the first call
-    only.
+    """When `LoopThread` runs an async context manager in a background thread and `__aexit__` raises an exception, the
+    first `close()` should raise that exception, and a second `close()` should not.
     """
 
     @asynccontextmanager
@@ -116,8 +118,8 @@ def test_call_propagates_context_variables_and_errors():
 
 
 def test_callback_runs_in_the_calling_thread():
-    """When a thread runs a coroutine on a background event loop with `LoopThread.run`, and the coroutine awaits
-    `call_back(f)`, `f` should run in the calling thread. `f` should be able to use the LoopThread too.
+    """When thread A runs a coroutine on a background event loop with `LoopThread.run`, and the coroutine requests a
+    synchronous callback, the callback should run in thread A. The callback should be able to call into that loop too.
     """
     with started() as thread:
         assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()
@@ -153,7 +155,9 @@ def test_ctrl_c_cancels_the_call_and_runs_its_cleanup(where):
 
 
 def test_close_fails_a_running_call():
-    """When a `LoopThread` is closed while another thread waits in `run`, that call should raise InformerError."""
+    """When a thread is waiting for a coroutine on a background event loop (`LoopThread`) and another thread closes that
+    loop, the waiting call should raise InformerError.
+    """
     waiting = threading.Event()
 
     async def call(_):

@@ -109,7 +109,9 @@ def test_objects_with_equal_bytes_are_equal() -> None:
 
 
 def test_repr_shows_no_content() -> None:
-    """When an object's repr is taken, it should show only the key, UID and resourceVersion."""
+    """When `repr()` is called on a `KubeObject` that contains a password, the result should show only the namespace,
+    name, UID and resourceVersion.
+    """
     obj = KubeObject.parse(compact(POD | {"data": {"password": "hunter2"}}))
     assert repr(obj) == "KubeObject('team-a/a', uid='u', resource_version='7')"
 
@@ -161,8 +163,10 @@ def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, bod
 
 
 @given(BODIES, BODIES)
-def test_same_content_is_equality(one: dict[str, Any], other: dict[str, Any]) -> None:
-    """When two JSON objects have no kind or apiVersion, `same_content` should be true exactly if they are equal."""
+def test_same_content_agrees_with_dict_equality_without_type_meta(one: dict[str, Any], other: dict[str, Any]) -> None:
+    """When `same_content` compares two JSON documents, it should agree with `==` on the parsed dicts. Documents with
+    kind or apiVersion are exempt, because watch events have those fields and LIST items may not.
+    """
     a, b = compact(one), compact(other)
     assert same_content(a, a)
     if not {"kind", "apiVersion"} & (one.keys() | other.keys()):
@@ -187,8 +191,8 @@ def turned(value: Any) -> Any:
 def test_reserialized_object_has_the_same_content(
     body: dict[str, Any], escaped: bool, indented: bool, types: bool
 ) -> None:
-    """When a gateway changes field order, whitespace or escapes, or drops the kind, it should count as the same
-    content.
+    """When a gateway rewrites an object's JSON with different field order, whitespace or escapes, or without kind and
+    apiVersion, `same_content` should treat the result as equal to the original.
     """
     one = compact({"apiVersion": "v1", "kind": "Pod"} | body)
     other = turned(({"kind": "Pod", "apiVersion": "v1"} if types else {}) | body)
@@ -208,10 +212,12 @@ def test_different_json_types_are_different_content(one: str, other: str) -> Non
 
 
 @given(NAMES, NAMES, BODIES, BODIES)
-def test_different_content_is_detected_across_forms(
+def test_difference_between_a_listed_and_a_watched_object_is_detected(
     kind: str, version: str, one: dict[str, Any], other: dict[str, Any]
 ) -> None:
-    """When a listed object and a watched object differ, it should report different content and digests."""
+    """When a LIST item and an object from a watch event differ in more than kind and apiVersion, `same_content` should
+    return False, and their content hashes should differ.
+    """
     assume(json.loads(untyped(one)) != json.loads(untyped(other)))
     assert not same_content(typed(kind, version, one), untyped(other))
     assert content_digest(typed(kind, version, one)) != content_digest(untyped(other))
@@ -233,7 +239,9 @@ def test_different_content_is_detected_across_forms(
     ],
 )
 def test_same_content_ignores_only_type_meta_and_formatting(one: bytes, other: bytes, same: bool) -> None:
-    """When two documents are compared, it should ignore only formatting and the kind and apiVersion that a watch adds."""
+    """When `same_content` compares the JSON of two Kubernetes objects, it should ignore only formatting and the absence
+    of kind and apiVersion from one side. LIST items may omit those two fields.
+    """
     assert same_content(one, other) is same
     assert same_content(other, one) is same
 
@@ -262,7 +270,9 @@ def test_attribute_error_suggests_item_access() -> None:
     ],
 )
 def test_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
-    """When an attribute such as `obj.labels` is read, it should raise an error that suggests a working equivalent."""
+    """When code reads an attribute that `KubeObject` does not have, such as `labels`, the AttributeError should suggest
+    a working equivalent, such as `obj.metadata.labels`.
+    """
     obj = KubeObject.parse(b'{"apiVersion": "v1", "metadata": {"name": "a"}}')
     with pytest.raises(AttributeError, match=re.escape(f"no attribute {name!r}; read {hint}")):
         getattr(obj, name)
@@ -311,7 +321,7 @@ def test_metadata_has_the_identity_of_the_object(labels: object) -> None:
     assert (meta.name, meta.namespace, meta.uid, meta.resource_version) == ("a", "shop", "u", "7")
 
 
-def test_metadata_is_compared_without_its_identity() -> None:
+def test_metadata_equality_ignores_the_resource_version() -> None:
     """When an update changes only the resourceVersion, `old.metadata == new.metadata` should hold, because programs
     filter updates that way.
     """
@@ -324,17 +334,17 @@ def test_metadata_is_compared_without_its_identity() -> None:
     assert (Metadata(name="a") == Metadata(name="b"), Metadata(name="a") != Metadata(name="b")) == (False, True)
 
 
-def test_identity_is_not_serialized() -> None:
-    """When `obj.metadata` is serialized, for example into a request body, it should omit the name, namespace, UID and
-    resourceVersion.
+def test_serialized_metadata_omits_name_namespace_uid_and_resource_version() -> None:
+    """When `KubeObject.metadata` is serialized with msgspec, the result should omit the name, namespace, UID and
+    resourceVersion. Metadata copied into a request for another object therefore does not identify the original.
     """
     meta = KubeObject.parse(compact({"metadata": {"name": "a", "uid": "u", "resourceVersion": "7"}})).metadata
     assert msgspec.to_builtins(meta).keys().isdisjoint({"name", "namespace", "uid", "resourceVersion"})
 
 
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))])
-def test_identity_survives_copies(duplicate) -> None:
-    """When an object or its metadata is copied or pickled, the copy should still have the name."""
+def test_metadata_name_survives_copying_and_pickling(duplicate) -> None:
+    """When a `KubeObject` or its metadata is copied or pickled, the copy should keep `metadata.name`."""
     obj = KubeObject.parse(compact({"metadata": {"name": "a", "labels": {"app": "web"}}}))
     assert (duplicate(obj.metadata).name, duplicate(obj.metadata)) == ("a", obj.metadata)
     assert duplicate(obj).metadata.name == "a"
@@ -342,12 +352,14 @@ def test_identity_survives_copies(duplicate) -> None:
 
 
 def test_equal_objects_are_not_unequal() -> None:
-    """When two objects have the same bytes, `!=` should be false."""
+    """When two `KubeObject` instances are parsed from identical JSON, comparing them with `!=` should give False."""
     assert (KubeObject.parse(compact(POD)) != KubeObject.parse(compact(POD))) is False
 
 
 def test_getattr_does_not_break_copying() -> None:
-    """When an object or its metadata is copied, it should produce an equal value despite the custom `__getattr__`."""
+    """When `copy.copy` is called on a `KubeObject` or its metadata, the copy should equal the original. `KubeObject`
+    defines `__getattr__`, which can easily break copying.
+    """
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "labels": {"x": "y"}}}')
     assert obj.metadata.labels == {"x": "y"}
     assert copy.copy(obj.metadata) == obj.metadata
@@ -364,7 +376,9 @@ SECRET = b'{"metadata":{"name":"s","labels":{"app":"web"},"annotations":{"last":
     ids=["copy", "deepcopy", "pickle"],
 )
 def test_copies_and_pickles_are_equal(travel: Callable[[Any], Any], read: bool) -> None:
-    """When an object is copied or pickled, it should give an equal object, and copied labels should be a plain dict."""
+    """When a `KubeObject` is copied or pickled, the copy should equal the original. A copy of its read-only labels
+    should be a plain, independent dict.
+    """
     one = KubeObject.parse(SECRET)
     if read:
         assert one.metadata.labels == {"app": "web"}
@@ -378,7 +392,9 @@ def test_copies_and_pickles_are_equal(travel: Callable[[Any], Any], read: bool) 
 
 @pytest.mark.parametrize("client", ["kubernetes_asyncio", "kubernetes.aio"])
 async def test_clients_can_serialize_metadata_values(client: str) -> None:
-    """When an object's labels, annotations or finalizers are put into a client's request, they should be sent as they are."""
+    """When a `KubeObject`'s read-only labels, annotations and finalizers are put into a `V1ObjectMeta`, the
+    `kubernetes_asyncio` and `kubernetes.aio` clients should serialize them as ordinary JSON maps and lists.
+    """
     package = pytest.importorskip(f"{client}.client")
     meta = KubeObject.parse(SECRET).metadata
     async with package.ApiClient(package.Configuration(host="http://localhost")) as api:
@@ -401,7 +417,9 @@ async def test_clients_can_serialize_metadata_values(client: str) -> None:
     ],
 )
 def test_cached_labels_are_read_only(change: Callable[[Any], object]) -> None:
-    """When the labels of a cached object are modified, it should raise TypeError, because all readers share them."""
+    """When code tries to modify a `KubeObject`'s labels in place, the attempt should raise TypeError, because all
+    readers of the cache share those labels.
+    """
     one = KubeObject.parse(SECRET)
     with pytest.raises(TypeError, match="change a copy"):
         change(one.metadata.labels)
@@ -409,7 +427,9 @@ def test_cached_labels_are_read_only(change: Callable[[Any], object]) -> None:
 
 
 def test_object_reads_like_a_dict() -> None:
-    """When an object is used as a mapping, it should behave like the dict of the same JSON."""
+    """When a `KubeObject` is used with `in`, `len`, `items()` or a `match` statement, it should behave like the dict
+    that `json.loads` returns for its JSON.
+    """
     one = KubeObject.parse(SECRET)
     whole = json.loads(SECRET)
     assert isinstance(one, Mapping)

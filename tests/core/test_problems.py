@@ -71,8 +71,10 @@ json_values = st.recursive(
 
 
 @given(json_values, st.booleans())
-def test_excerpt_of_a_json_text_that_fits_is_equal_json(value, ascii_only):
-    """When JSON text is within the length limit, the output of `excerpt` should parse to the same value."""
+def test_untruncated_json_excerpt_parses_to_the_same_value(value, ascii_only):
+    """When `excerpt` escapes a JSON value for an error message and does not have to truncate it, the output should
+    still parse to the same value.
+    """
     text = json.dumps(value, ensure_ascii=ascii_only)
     assert json.loads(excerpt(text, 10_000)) == value
 
@@ -100,8 +102,8 @@ def test_short_value_is_shown_unchanged(text):
     ids=["Go's", "capitals", "no escape", "after a backslash", "needed", "no new escape", "not ASCII", "fits now"],
 )
 def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
-    """When an invalid value has Unicode escapes for printable characters, as Go writes for `<`, a Problem should show
-    the characters themselves.
+    """When an invalid field's JSON has Unicode escapes for harmless ASCII characters, as Go writes for `<`, the
+    validation error should show the characters themselves.
     """
     problem = Problem(("spec", "x"), text, "bad")
     assert problem.value == shown
@@ -110,8 +112,10 @@ def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
 
 
 @given(st.text(alphabet='\\"u003c<&ab\x7fé', max_size=30).map(json.dumps))
-def test_a_shown_value_is_equal_json(text: str) -> None:
-    """When a short value contains escapes, it should be shown as equivalent JSON."""
+def test_value_in_a_validation_error_parses_to_the_original_string(text: str) -> None:
+    """When a validation error quotes a field's value, and that value is a short JSON string with escape sequences, the
+    quoted text should still parse to the original string.
+    """
     for written in (text, text.replace("<", "\\u003c").replace("&", "\\u0026")):
         shown = Problem((), written, "bad").value
         if len(written) <= 120:
@@ -145,7 +149,7 @@ def test_summary_of_very_many_problems_counts_the_rest():
     assert bad.summary.endswith("; and 40 more")
 
 
-def test_to_dict_is_the_untouched_object_fresh_each_time():
+def test_to_dict_returns_a_new_exact_copy_on_every_call():
     """When `QuarantinedObject.to_dict` is called, it should return a new, exact copy of the invalid object each time."""
     bad = entry(raw=b'{"metadata":{"name":"pool-a","finalizers":["f"]},"spec":{"x":9007199254740993}}')
     first = bad.to_dict()
@@ -167,8 +171,8 @@ def test_to_dict_is_the_untouched_object_fresh_each_time():
     ids=["NaN", "lone surrogate", "no UTF-8", "control character", "5000 digits", "minus 5000 digits"],
 )
 def test_to_dict_tolerates_non_strict_json(spec, read):
-    """When a quarantined object has NaN or invalid UTF-8, `to_dict` should still return it, so that a finalizer can
-    run.
+    """When an object is quarantined as invalid and its JSON contains NaN or invalid UTF-8, `QuarantinedObject.to_dict`
+    should still return a dict. Cleanup code may need to read the object before removing its finalizer.
     """
     found = entry(raw=b'{"metadata":{"name":"pool-a"},"nan":NaN,"spec":%b}' % spec).to_dict()
     assert found["metadata"] == {"name": "pool-a"}
@@ -177,16 +181,16 @@ def test_to_dict_tolerates_non_strict_json(spec, read):
 
 @pytest.mark.parametrize("raw", [b"{", b"[" * 100_000, b"[1]", b"\xff"])
 def test_to_dict_names_the_key_of_an_unparsable_object(raw):
-    """When a quarantined object cannot be parsed as a JSON object, `to_dict` should raise a ValueError with its
-    namespace/name.
+    """When an object is quarantined as invalid and its content cannot be parsed as a JSON object,
+    `QuarantinedObject.to_dict` should raise a ValueError that contains the object's namespace/name.
     """
     with pytest.raises(ValueError, match="clusters/pool-a"):
         entry(raw=raw).to_dict()
 
 
 def test_to_dict_after_the_bytes_were_dropped_says_so():
-    """When the quarantine has discarded an object's JSON to stay within `max_bytes`, `to_dict` should raise
-    ContentNotKeptError with the namespace/name and that reason.
+    """When an invalid object's JSON was discarded to stay within a memory limit, `QuarantinedObject.to_dict` should
+    raise a ContentNotKeptError that names the object and the `max_bytes` limit.
     """
     bad = evolve(entry(), raw=None)
     with pytest.raises(
@@ -208,8 +212,10 @@ def test_annotations_are_kept_only_in_the_raw_json():
     assert bad.to_dict()["metadata"]["annotations"] == {"big": "x"}
 
 
-def test_copies_of_an_entry_share_their_bytes():
-    """When the JSON of a QuarantinedObject is discarded to save memory, its copies should lose the JSON too."""
+def test_discarding_an_invalid_objects_json_also_frees_it_in_copies():
+    """When the record of an invalid object is copied with `attrs.evolve`, and the original's JSON is then discarded to
+    save memory, the copy should lose the JSON too.
+    """
     bad = entry()
     later = evolve(bad, times_seen=2)
     bad.content.raw = None
@@ -240,17 +246,17 @@ def test_repr_has_neither_bytes_nor_values():
     ],
     ids=["none", "one", "many", "escape"],
 )
-def test_termination_names_the_finalizers(finalizers: tuple[str, ...], words: str) -> None:
-    """When an invalid object has a deletionTimestamp, the message in `QuarantinedObject.termination` should say that
-    the object is terminating and list its finalizers.
+def test_message_for_a_terminating_invalid_object_lists_its_finalizers(finalizers: tuple[str, ...], words: str) -> None:
+    """When an object that failed validation has a deletionTimestamp, the library should describe it as terminating and
+    list up to five of its finalizers.
     """
     metadata = ObjectMeta(finalizers=finalizers, deletion_timestamp="2026-01-01T00:00:00Z")
     assert evolve(entry(), metadata=metadata).termination == words
 
 
 def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
-    """When a Secret is quarantined, the QuarantinedObject should keep metadata such as labels and the paths of the
-    invalid fields, but none of the Secret's data.
+    """When a Secret fails validation, the library's record of it should contain none of the Secret's values. The record
+    should still name the invalid fields, and keep the labels and finalizers.
     """
     planted = "cGxhbnRlZA"
     raw = json.dumps(
@@ -284,7 +290,7 @@ def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
     assert not [text for text in shown if planted in text]
 
 
-def test_custom_check_shows_expected_for_a_sensitive_object():
+def test_error_for_a_secret_describes_valid_values_but_hides_the_actual_one():
     """When a user's `FieldCheck` rejects a field of a Secret, the error summary should name the field and describe the
     valid values, but hide the actual value.
     """
@@ -302,9 +308,9 @@ def test_pickles_with_the_old_module_name_load():
     assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
 
 
-def test_expected_types_survive_a_pickle_that_has_none():
-    """When a Problem is unpickled, it should keep its `expected_types`, or get an empty tuple if the pickle predates
-    that attribute.
+def test_unpickling_keeps_expected_types_and_defaults_it_for_old_pickles():
+    """When a validation error (`Problem`) is unpickled, it should keep its `expected_types` attribute. A pickle from
+    before that attribute existed should load with an empty tuple.
     """
     problem = Problem(("spec", "size"), "0", "no", expected_types=("integer",))
     assert pickle.loads(pickle.dumps(problem)).expected_types == ("integer",)

@@ -113,7 +113,9 @@ def test_path_includes_the_scope_and_escapes_the_name(
 
 @pytest.mark.parametrize("step", [".", ".."])
 def test_dot_segments_are_rejected(step: str) -> None:
-    """When a name is `.` or `..`, it should be rejected, because `namespaces/../pods` addresses all pods."""
+    """When `Resource.path` builds a URL for a namespace or object named `.` or `..`, it should raise ValueError,
+    because `namespaces/../pods` would address all pods.
+    """
     with pytest.raises(ValueError, match="not a valid namespace name"):
         Resource("", "v1", "pods").path(step)
     with pytest.raises(ValueError, match="not a valid object name"):
@@ -121,7 +123,9 @@ def test_dot_segments_are_rejected(step: str) -> None:
 
 
 def test_empty_name_is_rejected() -> None:
-    """When a name is empty, it should be rejected, because a DELETE of that path would delete the whole collection."""
+    """When `Resource.path` builds a URL for an object with an empty name, it should raise ValueError, because a DELETE
+    of that URL would delete the whole collection.
+    """
     with pytest.raises(ValueError, match="'' is not a valid object name"):
         Resource("", "v1", "pods").path("team-a", "")
 
@@ -145,7 +149,9 @@ NO_NAMESPACE = [
 
 @pytest.mark.parametrize("namespace", NO_NAMESPACE, ids=ascii)
 def test_invalid_namespace_name_is_rejected(namespace: str) -> None:
-    """When a namespace name is invalid, it should be rejected, because the server would return an empty list."""
+    """When `Resource.path` builds a URL for an invalid namespace name, it should raise ValueError. A LIST of that URL
+    would hide the mistake by returning no objects.
+    """
     with pytest.raises(ValueError, match=re.escape(f"{namespace!r} is not a valid namespace name")) as error:
         Resource("", "v1", "pods").path(namespace)
     assert "one informer for each" in str(error.value)
@@ -154,7 +160,9 @@ def test_invalid_namespace_name_is_rejected(namespace: str) -> None:
 
 @pytest.mark.parametrize("namespace", [["a", "b"], [], ("a",), {"a"}, 1, 0, False, b"a"], ids=repr)
 def test_non_string_namespace_is_rejected(namespace: object) -> None:
-    """When a namespace is not a string, it should raise an error that explains how to watch several namespaces."""
+    """When `Resource.path` gets a list or another non-string as the namespace, it should raise TypeError. The caller
+    may have wanted several namespaces, so the message should suggest one informer for each.
+    """
     with pytest.raises(TypeError, match=r"the name of one namespace, or None for all, not .* one informer for each"):
         Resource("", "v1", "pods").path(namespace)  # type: ignore[arg-type]  # the mistake
 
@@ -190,7 +198,9 @@ def test_parse_knows_the_scope_of_built_in_resources(name: str) -> None:
 
 
 def test_equality_ignores_the_kind() -> None:
-    """When two resources differ in their kind alone, they should be equal."""
+    """When two `Resource` values have the same group, version and plural, and only one states the optional `kind`, they
+    should be equal and have the same hash.
+    """
     one, other = Resource("", "v1", "pods", kind="Pod"), Resource("", "v1", "pods")
     assert one == other
     assert hash(one) == hash(other)

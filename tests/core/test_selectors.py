@@ -93,7 +93,9 @@ def test_label_selectors_match_as_on_the_server(text: str, expected: bool):
     ],
 )
 def test_invalid_label_selector_is_rejected(text: str):
-    """When a label selector is malformed, it should raise a ValueError that quotes it."""
+    """When `compile_label_selector` gets a malformed selector such as `app in (web`, it should raise a ValueError that
+    quotes the selector.
+    """
     with pytest.raises(ValueError) as caught:
         compile_label_selector(text)
     assert repr(text) in str(caught.value)
@@ -108,7 +110,9 @@ def test_invalid_label_selector_is_rejected(text: str):
     ),
     there=st.booleans(),
 )
-def test_equality_is_a_subset_test(wanted: dict[str, str], labels: dict[str, str], there: bool):
+def test_label_selector_matches_only_if_every_requirement_holds(
+    wanted: dict[str, str], labels: dict[str, str], there: bool
+):
     """When a label selector is written as `a=x,b=y` or as `a in (x),b in (y)`, it should match exactly the objects that
     have all those labels. With `!=` or `notin`, it should match those that have none.
     """
@@ -170,14 +174,18 @@ def test_field_selectors_compare_strings_at_a_path(text: str, expected: bool):
 
 @pytest.mark.parametrize("text", ["metadata.name", "=x", "a=b=c", r"a=\x", "a=b\\", "a<b", "a!b"])
 def test_invalid_field_selector_is_rejected(text: str):
-    """When a field selector is malformed, it should raise a ValueError that quotes it."""
+    """When `compile_field_selector` gets a malformed selector such as `a=b=c`, it should raise a ValueError that quotes
+    the selector.
+    """
     with pytest.raises(ValueError) as caught:
         compile_field_selector(text)
     assert repr(text) in str(caught.value)
 
 
 def test_omitted_boolean_field_matches_false():
-    """When a boolean such as `spec.unschedulable` is omitted, it should match `false`, as on the API server."""
+    """When an object omits a boolean field such as `spec.unschedulable`, the field selector `spec.unschedulable=false`
+    should match the object, as on the API server.
+    """
     schedulable = compile_field_selector("spec.unschedulable=false")
     assert schedulable({"metadata": {"name": "a"}})
     assert schedulable({"spec": {"unschedulable": False}})

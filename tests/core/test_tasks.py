@@ -62,7 +62,9 @@ async def test_a_handler_waits_for_its_registration() -> None:
 
 
 async def test_stop_from_a_reconcile_releases_the_lease() -> None:
-    """When a reconcile stops its Manager, it should stop promptly and release the Lease to the next candidate."""
+    """When a reconcile function calls `Manager.stop()`, the Manager should release its leader election Lease, so that
+    another candidate becomes the leader within five seconds.
+    """
     clock = asyncio.get_running_loop().time
 
     async def reconcile(_obj: KubeObject, _context: Context) -> None:

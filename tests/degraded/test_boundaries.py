@@ -39,9 +39,9 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
     assert repr(quarantine) == f"<Quarantine of {WIDGETS}: 1 objects>"
 
 
-async def test_quarantine_claimed_without_counts_reports_that_all_objects_are_invalid():
-    """When every listed object is invalid, `Quarantine.failure` should say so ("all 2 objects"), even if the quarantine
-    was set up without statistics on why objects are rejected.
+async def test_all_objects_invalid_is_reported_without_knowing_which_check_failed():
+    """When both objects of a resource fail validation, the resulting error should say "all 2 objects", even if nothing
+    has recorded which validator rejected them.
     """
     quarantine = Quarantine()
     quarantine.claim(WIDGETS)
@@ -60,7 +60,7 @@ async def test_quarantine_recognizes_only_the_same_version_of_an_object():
     assert quarantine.known_bad(bad("a", "2")) is None
 
 
-async def test_list_passes_items_to_on_item_instead_of_the_page():
+async def test_list_with_a_callback_streams_all_items_and_returns_an_empty_page():
     """When `DegradedListerWatcher.list` is given an `on_item` callback, it should pass every item, valid or not, to
     that callback and return an empty page.
     """
@@ -70,9 +70,10 @@ async def test_list_passes_items_to_on_item_instead_of_the_page():
     assert ([item.key for item in received], page.items) == (["team-a/a", "team-a/b"], [])
 
 
-def test_selects_is_undecided_unless_the_wrapped_source_decides():
-    """When the wrapper that filters out invalid objects is asked whether it watches a given namespace and labels, it
-    should ask the ListerWatcher that it wraps, or return None (unknown) if that cannot tell.
+def test_selects_delegates_to_the_wrapped_lister_watcher_or_returns_none():
+    """When a validating ListerWatcher wraps another ListerWatcher, it should delegate `selects()`, which tells whether
+    an object would be listed. If the inner ListerWatcher has no such method, the result should be None, meaning
+    unknown.
     """
     source = Scripted()
     wrapper = DegradedListerWatcher(source, checks=CHECKS)
@@ -90,9 +91,9 @@ async def test_warning_counts_malformed_keys_beyond_the_first_hundred(keys, endi
     assert caplog.messages[0].endswith(ending)
 
 
-async def test_log_lines_are_due_after_exactly_one_interval(caplog):
-    """When an object becomes invalid and recovers, and does both again exactly 300 s later, `QuarantineLog` should log
-    all four events, because its rate limit of 300 s has just expired.
+async def test_log_rate_limit_expires_after_exactly_one_interval(caplog):
+    """When logging about invalid objects is limited to once per 300 s, and an object becomes invalid and recovers again
+    after exactly 300 s, that second failure and recovery should be logged too.
     """
     quarantine = (await listed(bad("a"))).quarantine
     log = QuarantineLog(quarantine, logging.getLogger("informer.degraded"), 300, lines=1)

@@ -72,8 +72,8 @@ async def test_list_quarantines_only_the_invalid_object():
 
 @pytest.mark.parametrize("spec", ['{"drainTimeout":"1m","other":NaN}', '{"drainTimeout":"1m"', ""])
 async def test_object_with_malformed_json_is_quarantined(spec):
-    """When the wrapped ListerWatcher yields an object with malformed JSON, `DegradedListerWatcher` should quarantine
-    only that object.
+    """When one object in a LIST or watch has malformed JSON, the validating ListerWatcher should mark only that object
+    as invalid and deliver the others normally.
     """
     raw = b'{"metadata":{"name":"b","namespace":"team-a"},"spec":%b}' % spec.encode()
     broken = Item("team-a/b", "u", "1", {}, KubeObject(raw, "b", "team-a", "u", "1"))
@@ -83,16 +83,16 @@ async def test_object_with_malformed_json_is_quarantined(spec):
 
 
 async def test_page_keeps_its_version_and_continue_token():
-    """When `DegradedListerWatcher` validates a LIST page, it should preserve the page's resource version, continue
-    token and count of items without a readable name.
+    """When a LIST page passes through the validating ListerWatcher, the page should keep its resourceVersion and
+    continue token. It should also still report how many items could not be identified.
     """
     page = await degraded(Page([widget("a")], "77", "more", 3)).list(FIRST)
     assert (page.resource_version, page.continue_token, page.unidentifiable) == ("77", "more", 3)
 
 
-async def test_item_holds_the_decoded_value():
-    """When `DegradedListerWatcher` has a `decode` function, it should return each object in decoded form, and
-    quarantine any object for which `decode` raises an exception.
+async def test_list_returns_decoded_objects_and_marks_decode_failures_invalid():
+    """When the validating ListerWatcher is given a `decode` function, it should return that function's result for each
+    listed object. If the function raises, that object should be quarantined as invalid.
     """
     source = degraded(
         [widget("a", labels={"x": "y"}), widget("b", spec=[])], decode=lambda obj: obj["spec"].get("n", 7)
@@ -111,8 +111,8 @@ async def test_item_holds_the_decoded_value():
 
 
 async def test_one_entry_names_every_invalid_field():
-    """When three checks each reject a different field of an object and `decode` fails too, the object's quarantine
-    entry should list each of the three fields once.
+    """When three validators each reject a different field of one object, the recorded errors should name exactly those
+    three fields, even if the object also cannot be decoded.
     """
 
     def decode(obj: KubeObject) -> None:
@@ -141,8 +141,9 @@ async def test_one_entry_names_every_invalid_field():
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
 async def test_exception_quarantines_only_that_object(role, error):
-    """When a check or `decode` raises an exception for one object, `DegradedListerWatcher` should quarantine only that
-    object, and suggest no kubectl command to fix it.
+    """When a user's validation or decoding function raises an exception for one listed object, only that object should
+    be quarantined as invalid. The exception names no field, so the library should offer no command to repair the
+    object.
     """
 
     def judge(obj: KubeObject) -> list[Problem]:
@@ -184,7 +185,9 @@ async def _returned(call: object) -> BaseException | None:
 
 
 async def test_recursion_error_quarantines_the_object():
-    """When `decode` raises RecursionError, it should quarantine the object as nested too deeply."""
+    """When a user's `decode` function raises RecursionError for one listed object, only that object should be
+    quarantined as invalid, with the reason "nested too deeply".
+    """
 
     def deep(obj: KubeObject) -> object:
         return deep(obj)
@@ -221,7 +224,9 @@ def test_coroutine_functions_are_rejected(function):
 
 
 async def test_decode_that_returns_a_coroutine_raises_type_error():
-    """When a plain `decode` function returns a coroutine, it should raise TypeError."""
+    """When a user's `decode` function is not declared `async` but returns a coroutine, listing objects should raise
+    TypeError, because decoding must be synchronous.
+    """
 
     def decode(obj: KubeObject) -> object:
         return _coroutine_function(obj)
@@ -231,7 +236,9 @@ async def test_decode_that_returns_a_coroutine_raises_type_error():
 
 
 def test_nested_wrappers_are_rejected():
-    """When a DegradedListerWatcher wraps another one, it should raise TypeError."""
+    """When one validating ListerWatcher (`DegradedListerWatcher`) is wrapped in another, the constructor should raise a
+    TypeError that advises passing all validation checks to a single one.
+    """
     with pytest.raises(TypeError, match="pass all checks to a single one"):
         DegradedListerWatcher(degraded(), checks=[])
 
@@ -281,9 +288,9 @@ async def test_every_list_validates_a_quarantined_object():
     assert seen == [(number, number) for number in range(1, 8)]
 
 
-async def test_repaired_bytes_under_the_same_version_recover():
-    """When a quarantined object is relisted with valid content but the same resource version, as after a conversion
-    webhook is fixed, the object should leave the quarantine.
+async def test_invalid_object_can_recover_without_a_new_resource_version():
+    """When a relist returns a previously invalid object with valid content but the same resourceVersion, the object
+    should be delivered and reported as recovered. This happens after a conversion webhook is fixed.
     """
     changed = widget("b", "5", {"drainTimeout": "1m"})
     source = degraded([bad("b", "5")], [changed])
@@ -317,8 +324,8 @@ async def test_watch_validates_each_event_separately():
 
 
 async def test_edits_of_an_invalid_object_cause_no_request():
-    """When sixty watch events change only an annotation of an invalid object, `DegradedListerWatcher` should send no
-    extra API request, and call `Quarantine.subscribe` callbacks only once.
+    """When sixty watch events change only an annotation of an invalid object, the validating ListerWatcher should keep
+    watching without relisting, and notify subscribers of the invalid object only once.
     """
     source = degraded(events=[bad("x", str(i), annotations={"n": str(i)}) for i in range(60)])
     changes = record_transitions(source.quarantine)
@@ -338,8 +345,8 @@ async def test_edits_of_an_invalid_object_cause_no_request():
     ],
 )
 async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after):
-    """When a quarantined object's finalizers or deletionTimestamp change, `Quarantine.subscribe` callbacks should be
-    called. A change of labels alone should not call them.
+    """When an invalid object's finalizers or deletionTimestamp change, callbacks that subscribe to invalid objects
+    should be notified. A change of labels alone should not notify them.
     """
     source = degraded(
         events=[bad("x", "1", **before), bad("x", "2", **after), bad("x", "3", labels={"a": "b"}, **after)]
@@ -350,9 +357,9 @@ async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after)
     assert source.quarantine["team-a/x"].metadata.labels == {"a": "b"}
 
 
-async def test_deletion_is_not_validated_and_clears_the_entry():
-    """When a DELETED event arrives for an invalid object, `DegradedListerWatcher` should yield the event unchanged, and
-    remove the object from the quarantine.
+async def test_deleted_event_is_passed_on_and_the_invalid_object_is_forgotten():
+    """When a DELETED event arrives for an invalid object, the validating ListerWatcher should pass the event on
+    unchanged and stop tracking the object as invalid.
     """
     gone = bad("x", "3").object
     source = degraded(events=[bad("x", "2"), Deleted("team-a/x", "u-x", "3", gone)])
@@ -364,8 +371,8 @@ async def test_deletion_is_not_validated_and_clears_the_entry():
 
 
 async def test_last_state_that_does_not_decode_is_none():
-    """When `decode` fails on the object in a DELETED event, `DegradedListerWatcher` should still yield the deletion,
-    with None in place of the object.
+    """When the object in a DELETED event cannot be decoded into the user's type, the watch should still deliver the
+    deletion, with None in place of the object.
     """
 
     def decode(obj: KubeObject) -> str:
@@ -380,8 +387,10 @@ async def test_last_state_that_does_not_decode_is_none():
     assert [event.last for event in found] == [None, "1", None]
 
 
-async def test_memory_error_while_decoding_a_last_state_propagates():
-    """When `decode` raises MemoryError for a deleted object, it should propagate that error."""
+async def test_memory_error_while_decoding_a_deleted_object_fails_the_watch():
+    """When a user's `decode` function raises MemoryError for the object in a DELETED event, the watch should raise that
+    error to its caller.
+    """
 
     def decode(obj: KubeObject) -> None:
         raise MemoryError
@@ -390,9 +399,9 @@ async def test_memory_error_while_decoding_a_last_state_propagates():
         await receive(degraded(events=[Deleted("team-a/x", "u-x", "3", widget("x").object)], decode=decode))
 
 
-async def test_deletion_of_another_uid_keeps_the_entry():
-    """When a DELETED event has the name of a quarantined object but a different UID, the object should stay
-    quarantined.
+async def test_invalid_object_stays_tracked_if_another_uid_is_deleted():
+    """When an object has failed validation and a DELETED event arrives with the same name but a different UID, the
+    object should still be tracked as invalid.
     """
     source = degraded(events=[bad("x", "2", uid="B"), Deleted("team-a/x", "A", "1", None)])
     await receive(source)
@@ -403,8 +412,8 @@ async def test_deletion_of_another_uid_keeps_the_entry():
     ("second", "end"), [(bad("x", "2", uid="B"), [("added", "x")]), (widget("x", "2", uid="B"), [])]
 )
 async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
-    """When an object arrives with the name of a quarantined object but a new UID, the quarantine should report the old
-    object as deleted, not as recovered.
+    """When an object has failed validation and a watch delivers another with the same name but a new UID, the old
+    object should be reported as deleted, not as recovered.
     """
     source = degraded(events=[bad("x", "1", uid="A"), second])
     changes = record_transitions(source.quarantine)
@@ -412,9 +421,9 @@ async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
     assert changes == [("added", "x"), ("deleted", "x"), *end]
 
 
-async def test_object_withheld_by_the_source_is_quarantined():
-    """When the wrapped ListerWatcher has already marked an object as invalid, for example for invalid UTF-8,
-    `DegradedListerWatcher` should quarantine it like an object that failed its own checks.
+async def test_object_marked_invalid_by_the_inner_lister_watcher_is_tracked():
+    """When a validating ListerWatcher receives an object that the underlying ListerWatcher has already marked as
+    invalid, it should track that object like any other invalid object until a valid version arrives.
     """
     below = DegradedListerWatcher(Scripted([bad("x")]), checks=[DURATION])
     (withheld,) = (await below.list(FIRST)).items
@@ -428,9 +437,9 @@ async def test_object_withheld_by_the_source_is_quarantined():
     assert changes == [("added", "x"), ("changed", "x"), ("recovered", "x")]
 
 
-async def test_relist_clears_the_entries_of_missing_objects():
-    """When a quarantined object is missing from a relist, `DegradedListerWatcher` should remove it from the quarantine
-    and report it as deleted.
+async def test_invalid_object_missing_from_a_relist_is_reported_as_deleted():
+    """When an object that failed validation is missing from the next LIST, the validating ListerWatcher should report
+    it as deleted.
     """
     source = degraded([bad("k"), bad("m")], [bad("m"), widget("n")])
     changes = record_transitions(source.quarantine)
@@ -455,9 +464,9 @@ async def test_only_the_last_page_completes_a_list():
         assert {key[-1] for key in source.quarantine} == left
 
 
-async def test_probe_of_one_item_clears_nothing():
-    """When only the first page of a LIST with `limit=1` is fetched, `DegradedListerWatcher` should not treat the
-    quarantined objects that are missing from that page as deleted.
+async def test_first_page_alone_does_not_mark_invalid_objects_as_deleted():
+    """When a caller fetches only the first page of a LIST with `limit=1`, known invalid objects that are missing from
+    that page should not be treated as deleted.
     """
     source = degraded([bad("k"), bad("m")], Page([widget("a")], "100", "more"), Page([bad("m")], "100", "more"))
     await source.list(FIRST)
@@ -466,9 +475,9 @@ async def test_probe_of_one_item_clears_nothing():
     assert len(source.quarantine) == 2
 
 
-async def test_failed_relist_clears_no_entry():
-    """When a paginated relist fails halfway, no object should leave the quarantine. If the next complete LIST lacks a
-    quarantined object, that object should be removed even though the failed LIST contained it.
+async def test_failed_relist_does_not_mark_invalid_objects_as_deleted():
+    """When a paginated relist fails halfway, no known invalid object should be treated as deleted. Only the next
+    complete LIST should decide which are gone, whatever the failed one contained.
     """
     source = degraded(
         [bad("k"), bad("m"), bad("z")],
@@ -500,9 +509,9 @@ async def test_retried_page_still_completes_the_list():
     assert {key[-1] for key in source.quarantine} == {"k", "m"}
 
 
-async def test_page_of_an_unknown_list_clears_nothing():
-    """When a LIST resumes from a continue token that `DegradedListerWatcher` has never seen, it should remove nothing
-    from the quarantine, because it does not know what the earlier pages contained.
+async def test_unknown_continue_token_does_not_mark_invalid_objects_as_deleted():
+    """When the validating ListerWatcher finishes a LIST from a continue token that it has never seen, it should not
+    treat any known invalid object as deleted. The object may have been on an earlier page.
     """
     source = degraded([bad("k")], [widget("a")])
     await source.list(FIRST)
@@ -510,9 +519,9 @@ async def test_page_of_an_unknown_list_clears_nothing():
     assert len(source.quarantine) == 1
 
 
-async def test_two_consumers_listing_at_a_time_do_not_mix():
-    """When two paginated LISTs overlap in time, `DegradedListerWatcher` should work out separately for each LIST which
-    quarantined objects no longer exist.
+async def test_overlapping_lists_detect_deleted_invalid_objects_independently():
+    """When two paginated LISTs overlap in time, the validating ListerWatcher should use only each LIST's own pages to
+    decide which known invalid objects have been deleted.
     """
     answers = [Page([bad("k")], "1", "A1"), Page([bad("m")], "1", "B1"), Page([bad("m")], "1", ""), Page([], "2", "")]
     source = degraded([bad("k"), bad("m"), bad("z")], *answers, [])
@@ -539,8 +548,8 @@ async def test_older_list_keeps_an_entry_from_a_newer_watch():
 
 
 async def test_remembered_lists_are_bounded():
-    """When 100 paginated LISTs are abandoned after their first page, `DegradedListerWatcher` should keep state for only
-    16 of them, so that it does not leak memory.
+    """When 100 paginated LISTs are abandoned after their first page, the validating ListerWatcher should remember the
+    progress of only 16, so that it does not leak memory.
     """
     source = degraded(*(Page([bad("k")], "1", f"t{i}") for i in range(100)))
     for _ in range(100):
@@ -548,9 +557,9 @@ async def test_remembered_lists_are_bounded():
     assert len(source._unfinished) == 16
 
 
-async def test_streaming_list_clears_entries_at_its_final_bookmark():
-    """When a streaming list (WatchList) reaches its initial-events-end bookmark, quarantined objects that it did not
-    contain should be removed from the quarantine as deleted.
+async def test_invalid_object_missing_from_a_streaming_list_counts_as_deleted():
+    """When a streaming list (WatchList) reaches its initial-events-end bookmark, known invalid objects that were
+    missing from the list should be reported as deleted.
     """
     events = [
         bad("m", "5"),
@@ -578,9 +587,9 @@ async def test_unfinished_streaming_list_clears_nothing():
     assert len(source.quarantine) == 1
 
 
-async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
-    """When an ordinary watch receives a stray initial-events-end bookmark, `DegradedListerWatcher` should not mistake
-    it for the end of a list and drop objects from the quarantine.
+async def test_stray_initial_events_end_bookmark_does_not_count_as_an_empty_list():
+    """When an ordinary watch receives a stray initial-events-end bookmark, known invalid objects should not be treated
+    as deleted, as they would be after an empty streaming list.
     """
     source = degraded([bad("k")], events=[Bookmark("7", initial_events_end=True)])
     await source.list(FIRST)
@@ -599,8 +608,8 @@ async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
     ],
 )
 async def test_server_error_quarantines_nothing(error):
-    """When a LIST or WATCH request fails, `DegradedListerWatcher` should raise the error without retrying, and
-    quarantine nothing.
+    """When a LIST or WATCH request fails with a server or network error, the validating ListerWatcher should raise the
+    error without retrying, and mark no object as invalid.
     """
     source = degraded(error, events=[error])
     with pytest.raises(type(error)):
@@ -611,9 +620,9 @@ async def test_server_error_quarantines_nothing(error):
     assert len(source._source.calls) == 2
 
 
-async def test_max_entries_fails_only_a_complete_list():
-    """When more objects are invalid than the quarantine's `max_entries` allows, a LIST should raise
-    TooManyBadObjectsError at its last page. A watch should continue, and only set `Quarantine.failure`.
+async def test_too_many_invalid_objects_fail_a_list_but_not_a_watch():
+    """When a LIST contains more invalid objects than the configured limit, fetching its last page should raise
+    TooManyBadObjectsError. A watch that exceeds the limit should only record that error and continue.
     """
     quarantine = Quarantine(max_entries=1)
     source = degraded(
@@ -635,8 +644,10 @@ async def test_max_entries_fails_only_a_complete_list():
     assert not isinstance(quarantine.failure, TooManyBadObjectsError)
 
 
-async def test_max_entries_fails_a_streaming_list():
-    """When a streaming list has more than `max_entries` invalid objects, it should raise TooManyBadObjectsError."""
+async def test_too_many_invalid_objects_fail_a_streaming_list():
+    """When a streaming list (WatchList) contains more invalid objects than the configured limit, the validating
+    ListerWatcher should raise TooManyBadObjectsError.
+    """
     source = degraded(
         events=[bad("a"), bad("b"), Bookmark("7", initial_events_end=True)], quarantine=Quarantine(max_entries=1)
     )
@@ -645,7 +656,9 @@ async def test_max_entries_fails_a_streaming_list():
 
 
 async def test_slow_page_yields_to_the_event_loop(monkeypatch):
-    """When a page takes long to validate, it should let other tasks run in between."""
+    """When the objects in a LIST response are slow to decode, the validating ListerWatcher should regularly yield to
+    the event loop so that other tasks can run.
+    """
     turns = 0
 
     async def other() -> None:
@@ -693,7 +706,9 @@ async def test_leaving_the_watch_leaves_nothing_behind():
 
 
 async def test_cancelled_watch_leaves_no_task():
-    """When a silent watch is cancelled, it should raise CancelledError, and leave no task running."""
+    """When a task is cancelled while it waits for a watch event from the validating ListerWatcher, it should raise
+    CancelledError and leave no background task running.
+    """
 
     async def silent():
         await asyncio.Event().wait()
@@ -716,8 +731,8 @@ async def test_error_in_the_watch_block_propagates():
 
 
 async def test_fix_command_readmits_the_object_without_a_relist():
-    """When the `kubectl patch` suggested for an invalid object is applied with valid values, the open watch should
-    deliver the repaired object and release it from the quarantine, without a relist.
+    """When the library suggests a `kubectl patch` for an invalid object and a user applies it with valid values, an
+    open watch should deliver the object as valid, without a relist.
     """
     fake = FakeListerWatcher(WIDGETS)
     fake.create(

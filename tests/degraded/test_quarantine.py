@@ -83,8 +83,8 @@ async def test_quarantine_is_a_read_only_mapping():
 
 
 async def test_entries_can_be_cleared_during_iteration():
-    """When entries are removed from a `Quarantine` inside a loop over its `items()` or `values()`, the loop should
-    still visit every entry, instead of failing as it would for a dict.
+    """When code loops over the mapping of invalid objects (`Quarantine`) and removes entries as it goes, the loop
+    should visit every entry instead of failing as it would for a dict.
     """
     quarantine = claimed()
     for name in "abc":
@@ -100,9 +100,9 @@ async def test_entries_can_be_cleared_during_iteration():
     assert not dict(quarantine)
 
 
-async def test_dates_are_aware_and_injectable():
-    """When an invalid object is received again, its quarantine entry should keep `first_seen` and advance `last_seen`.
-    The clock can be replaced with `Quarantine(now=...)`, and is UTC by default.
+async def test_seeing_an_invalid_object_again_advances_last_seen_not_first_seen():
+    """When an invalid object is received again, the library's record of it should keep the `first_seen` time and
+    advance `last_seen`. The default clock should use UTC.
     """
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
@@ -114,8 +114,8 @@ async def test_dates_are_aware_and_injectable():
 
 
 async def test_failing_subscriber_does_not_affect_the_others(caplog):
-    """When one callback registered with `Quarantine.subscribe` raises an exception, the other callbacks should still
-    receive every change.
+    """When two callbacks subscribe to notifications about invalid objects and one raises an exception, the other should
+    still be told whenever an object becomes invalid, gets different errors or recovers.
     """
     quarantine = claimed()
     heard: list[str] = []
@@ -135,7 +135,9 @@ async def test_failing_subscriber_does_not_affect_the_others(caplog):
 
 
 async def test_subscriber_can_unsubscribe_in_its_callback():
-    """When a subscriber unsubscribes in its callback, it should not be called again."""
+    """When a callback unsubscribes itself while it is being notified of an invalid object, it should not be called for
+    the next invalid object.
+    """
     quarantine = claimed()
     heard: list[object] = []
     context = quarantine.subscribe(lambda change: (heard.append(change), context.__exit__(None, None, None)))
@@ -146,7 +148,9 @@ async def test_subscriber_can_unsubscribe_in_its_callback():
 
 
 def test_async_subscriber_is_rejected():
-    """When a subscriber is a coroutine function, it should raise TypeError that suggests a queue."""
+    """When an `async` function is registered for notifications about invalid objects, `Quarantine.subscribe` should
+    raise a TypeError that suggests a synchronous function and an `asyncio.Queue`.
+    """
 
     async def callback(change: object) -> None: ...
 
@@ -178,8 +182,8 @@ def _kept(entry: object) -> bool:
 
 
 async def test_object_larger_than_max_bytes_keeps_no_json():
-    """When one invalid object is larger than `max_bytes`, `Quarantine` should not keep its JSON, and so should not
-    recognize the object as unchanged when it arrives again.
+    """When a single invalid object exceeds the memory limit for invalid objects (`max_bytes`), the library should
+    record it without its JSON. With nothing to compare against, a second copy should not be assumed to be unchanged.
     """
     quarantine = claimed(max_bytes=10)
     entry = quarantine.record(bad("a"), [PROBLEM])
@@ -188,8 +192,8 @@ async def test_object_larger_than_max_bytes_keeps_no_json():
 
 
 async def test_cleared_entry_frees_its_share_of_max_bytes():
-    """When an entry is removed from the `Quarantine`, its JSON should stop counting towards `max_bytes`, but code that
-    still holds the entry should be able to read it.
+    """When an invalid object is deleted, its JSON should stop counting towards the memory limit for invalid objects
+    (`max_bytes`). Code that still holds the object's record should still be able to read that JSON.
     """
     size = len(bad("a").object.raw)
     quarantine = claimed(max_bytes=size)
@@ -288,8 +292,8 @@ async def test_reminders_are_independent_of_watch_restarts(caplog):
 
 
 async def test_starting_to_terminate_is_logged_at_once(caplog):
-    """When an object that was already logged as invalid gets a deletionTimestamp, `Quarantine` should immediately log
-    one more line, saying that it is terminating.
+    """When an object that was already logged as invalid gets a deletionTimestamp, the library should immediately log
+    one more line, saying that the object is terminating.
     """
     quarantine = Quarantine()
     await open_watch(quarantine, 1, [bad("b"), bad("b", "2"), bad("b", "3", **DYING), bad("b", "4", **DYING)])
@@ -305,23 +309,27 @@ async def test_starting_to_terminate_is_logged_at_once(caplog):
         ([], " is terminating: it cannot be read"),
     ],
 )
-async def test_line_names_the_finalizers_that_are_left(caplog, finalizers, words):
-    """When a quarantined object is terminating, it should log its remaining finalizers."""
+async def test_log_lists_the_finalizers_of_a_terminating_invalid_object(caplog, finalizers, words):
+    """When a terminating object fails validation, the library should log a message that lists up to five of the
+    object's remaining finalizers.
+    """
     await open_watch(Quarantine(), 1, [bad("b", **DYING | {"finalizers": finalizers})])
     (line,) = lines(caplog)
     assert line.startswith(f"Widget team-a/b{words}")
 
 
 async def test_terminating_at_first_sight_is_logged_once(caplog):
-    """When an object is already terminating when it is quarantined, it should log a single line that says so."""
+    """When an object is already terminating the first time it fails validation, the library should log a single line,
+    which says that the object is terminating.
+    """
     await open_watch(Quarantine(), 1, [bad("b", **DYING), bad("b", "2", **DYING)])
     (line,) = lines(caplog)
     assert "terminating" in line
 
 
-async def test_lists_remind_where_no_watch_can_be_opened(caplog):
-    """When `DegradedListerWatcher` lists repeatedly and never watches, it should still log a reminder about an invalid
-    object every five minutes.
+async def test_reminders_about_an_invalid_object_are_logged_without_a_watch(caplog):
+    """When a caller lists a resource repeatedly without ever watching, and one object stays invalid, the library should
+    still log a reminder about that object every five minutes.
     """
     source = DegradedListerWatcher(Scripted(*[[bad("b")]] * 20), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(20):
@@ -347,9 +355,9 @@ async def test_no_reminder_is_logged_during_an_outage(caplog):
     assert events(caplog) == ["first", "recovered"]
 
 
-async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(caplog):
-    """When the periodic reminder about an invalid object becomes due while no watch is open, `DegradedListerWatcher`
-    should log the reminder once the next watch opens.
+async def test_overdue_reminder_is_logged_when_the_next_watch_opens(caplog):
+    """When an object was logged as invalid and no watch is open for the next hour, the library should log one reminder
+    about the object once a watch opens.
     """
     source = DegradedListerWatcher(Scripted([bad("b")]), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
@@ -368,7 +376,7 @@ async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(c
 
 
 async def test_list_logs_a_hundred_objects_with_terminating_ones_first(caplog):
-    """When a LIST has 1,000 invalid objects, `Quarantine` should log only 100 of them, terminating objects first, and
+    """When a LIST has 1,000 invalid objects, the library should log only 100 of them, terminating objects first, and
     then one line with the total.
     """
     items = [bad(f"w{n:03}") for n in range(990)] + [bad(f"dying{n}", **DYING) for n in range(10)]
@@ -400,14 +408,18 @@ async def test_every_object_is_eventually_logged_within_the_rate_limit(caplog):
 
 
 async def test_recovery_is_logged_once(caplog):
-    """When a quarantined object is fixed, it should log one warning that it has recovered."""
+    """When an invalid object becomes valid again, the library should log exactly one warning, saying that the object
+    has recovered.
+    """
     await open_watch(Quarantine(), 1, [bad("b"), widget("b", "2"), widget("b", "3")])
     (line,) = lines(caplog, logging.WARNING)
     assert line == "Widget team-a/b has recovered and is no longer withheld"
 
 
 async def test_deletion_is_not_logged_as_a_recovery(caplog):
-    """When a quarantined object is deleted, it should log that it is gone, and stop its reminders."""
+    """When an invalid object is missing from the next LIST, the library should log that the object is gone, not that it
+    has recovered.
+    """
     source = DegradedListerWatcher(Scripted([bad("b")], [], []), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
     await source.list(ListOptions())
@@ -419,7 +431,7 @@ async def test_deletion_is_not_logged_as_a_recovery(caplog):
 
 
 async def test_flapping_object_does_not_flood_the_log(caplog):
-    """When an object flaps between valid and invalid a hundred times, it should log only a few lines."""
+    """When an object flaps between valid and invalid a hundred times, the library should log only a few lines about it."""
     flapping = [item for n in range(100) for item in (bad("b", f"{n}a"), widget("b", f"{n}b"))]
     await open_watch(Quarantine(), 1000, [*flapping, bad("b", "last")])
     assert events(caplog) == ["first", "recovered", "first", *["reminder"] * 3]
@@ -461,8 +473,9 @@ async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at
 
 
 async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
-    """When an object recovers twice in quick succession and the rate limit holds back the second "recovered" log line,
-    that line should be logged five minutes later, even though the quarantine is empty by then.
+    """When an object goes from invalid to valid twice in quick succession, its second "recovered" log line should be
+    logged within five minutes. Log rate limiting may delay that line but must not drop it, even if no invalid object
+    remains.
     """
     after: list[str] = []
 
@@ -486,8 +499,8 @@ async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
     ids=["bad", "good", "gone"],
 )
 async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then, logged):
-    """When the rate limit has held back a "recovered" log line and no watch is open, the next LIST after the log
-    interval should log that line before any newer line about the object.
+    """When log rate limiting delays the message that an invalid object is valid again, the first LIST after that delay
+    should log it, even without an open watch. The message should precede any newer message about that object.
     """
     source = DegradedListerWatcher(Scripted(*[[BAD], [GOOD]] * 2, then), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(4):
@@ -522,7 +535,9 @@ def events(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_log_lines_are_short_single_and_printable(caplog):
-    """When objects have huge values or control characters, it should still log short, printable, single lines."""
+    """When invalid objects contain huge values or control characters, each object should be logged as one short line of
+    printable ASCII.
+    """
     hostile = KubeObject(bad("b").object.raw, "b\n\x1b[31m" + "n" * 5000, "team\u202ea", "u\n", "7\r")
     item = Item(hostile.key, hostile.uid, hostile.resource_version, {}, hostile)
     wide = bad("wide", value="x" * (2 << 20), annotations={"a": "y" * (2 << 20)})
@@ -545,7 +560,7 @@ async def test_log_lines_are_short_single_and_printable(caplog):
     assert ["too long for the log" in line for line in lines(caplog) if "team-a/many" in line] == [True]
 
 
-async def test_without_a_path_the_line_has_no_command(caplog):
+async def test_log_suggests_no_patch_if_the_invalid_field_is_unknown(caplog):
     """When the `decode` function rejects an object without saying which field is wrong, the log line should explain why
     it suggests no `kubectl patch` command.
     """

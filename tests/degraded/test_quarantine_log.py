@@ -145,9 +145,9 @@ def test_all_objects_are_logged_equally_often():
     assert max(named.count(key) for key in named) - min(named.count(key) for key in named) <= 1
 
 
-def test_summary_only_while_there_are_more_objects_than_lines():
-    """When there are more invalid objects than `QuarantineLog` may write lines per interval, it should log one summary
-    line per interval, and stop once there are few enough.
+def test_summary_is_logged_only_while_too_many_objects_are_invalid():
+    """When three objects are invalid and logging is rate-limited to two lines per interval, `QuarantineLog` should log
+    a summary in each interval. The summaries should stop once only two objects are invalid.
     """
     rig = Rig(lines=2)
     rig.add("a")

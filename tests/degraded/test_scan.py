@@ -30,13 +30,15 @@ async def test_scan_validates_every_page_without_logging(caplog):
 
 
 async def test_scan_reports_objects_that_decode_rejects():
-    """When `decode` raises an error for an object, it should report that object as invalid."""
+    """When the caller's `decode` function raises an exception for an object, `scan` should report that object as
+    invalid.
+    """
     report = await scan(Scripted([widget("a", spec={"n": 1}), widget("b")]), decode=lambda obj: obj["spec"]["n"])
     assert [entry.key for entry in report.bad] == ["team-a/b"]
 
 
 async def test_scan_of_no_objects_gives_an_empty_report():
-    """When the resource has no objects, it should return an empty report."""
+    """When a LIST returns no objects, `scan` should return an empty report."""
     assert await scan(Scripted([])) == ScanReport(0, (), 0)
 
 
@@ -67,7 +69,9 @@ async def test_server_error_is_raised(error):
 
 
 async def test_oversized_page_is_retried_with_a_smaller_limit():
-    """When a page is too large, it should request it again with a smaller limit and the same continue token."""
+    """When one page of a paginated LIST is too large, `scan` should request that page again with a smaller limit and
+    the same continue token.
+    """
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     source = Scripted(Page([widget("a")], "1", "t1"), too_large, too_large, Page([bad("b")], "1", ""))
     assert (await scan(source, checks=CHECKS)).checked == 2
@@ -79,7 +83,7 @@ async def test_oversized_page_is_retried_with_a_smaller_limit():
     ]
 
 
-async def test_expired_without_pages_is_raised():
+async def test_scan_raises_if_the_unpaginated_list_also_gets_410():
     """When `scan` has fallen back to an unpaginated LIST after two 410s and gets 410 again, it should raise the
     ApiError.
     """
@@ -96,7 +100,7 @@ async def test_degraded_source_is_rejected():
 
 
 async def test_scan_lists_in_pages_of_500():
-    """When there are 1,100 objects, it should validate them all in three requests."""
+    """When a resource has 1,100 objects, `scan` should fetch them in three LIST requests and validate them all."""
     fake = FakeListerWatcher(WIDGETS)
     for n in range(1100):
         fake.create(f"w{n}", {"drainTimeout": "1" if n % 100 == 0 else "1m"})
@@ -116,6 +120,6 @@ async def test_repeated_pages_fall_back_to_an_unpaginated_list():
 
 @pytest.mark.parametrize("seconds", [0, float("nan")])
 async def test_invalid_request_timeout_is_rejected(seconds):
-    """When `request_timeout` is out of range, it should raise ValueError."""
+    """When `request_timeout` is 0 or NaN, `scan` should raise ValueError."""
     with pytest.raises(ValueError, match="request_timeout"):
         await scan(Scripted([]), request_timeout=seconds)

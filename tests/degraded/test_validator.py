@@ -38,7 +38,7 @@ def paths(*judges: object, **options: object) -> list[str]:
     return [problem.path_text for problem in Validator(judges, options.get("decode"))(BAD)[1]]
 
 
-def test_decoder_adds_what_the_checks_have_not_named():
+def test_field_rejected_by_both_a_check_and_decode_is_reported_once():
     """When a check rejects one field, and the `decode` function rejects that field and another, `Validator` should
     report both fields, each once.
     """
@@ -49,8 +49,10 @@ def test_decoder_adds_what_the_checks_have_not_named():
     ]
 
 
-def test_decoder_problem_inside_a_reported_field_is_dropped():
-    """When a check rejects `spec` and the decoder rejects a field inside `spec`, `Validator` should report only `spec`."""
+def test_field_is_not_reported_if_its_parent_is_already_invalid():
+    """When a user's validation function rejects an object's whole `spec`, and decoding also fails on a field inside
+    `spec`, only `spec` should be reported as invalid.
+    """
 
     def own(obj: KubeObject) -> list[Problem]:
         return [Problem(("spec",), "{}", "odd")]
@@ -83,8 +85,8 @@ def test_wrong_result_of_a_check_quarantines_the_object(answer):
 
 @pytest.mark.parametrize("path", ["spec.size", ("spec", None), ("spec", 1.5), (b"spec",), ("spec", ["size"])], ids=repr)
 async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a custom check gives a `Problem` a malformed path, such as "spec.size" instead of ("spec", "size"), the
-    object should be quarantined, and the log should show how to write the path.
+    """When a user's validation function reports a malformed field path, such as "spec.size" instead of ("spec",
+    "size"), the log should show the correct form. The validated object should still be quarantined as invalid.
     """
     source = DegradedListerWatcher(Scripted([bad("a")]), checks=[lambda _: [Problem(path, "1", "odd")]])
     await source.list(ListOptions())
@@ -95,8 +97,8 @@ async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog:
 
 @pytest.mark.parametrize("error", [ValueError, TypeError, LookupError, StopIteration, ZeroDivisionError])
 async def test_failing_rule_quarantines_only_that_object(error: type[Exception]) -> None:
-    """When the validation function of a `FieldCheck` raises an exception for one object, only that object should be
-    quarantined, and its other invalid fields should still be reported.
+    """When a user's validation function for `spec.size` raises an exception on one object, only that object should be
+    quarantined as invalid. Validation should continue and also report the object's invalid `spec.drainTimeout`.
     """
 
     def rule(raw: bytes) -> None:
@@ -154,15 +156,15 @@ def test_likely_bug_is_reported_with_file_and_line(
     ids=["a field", "no field", "compiled code"],
 )
 def test_validation_error_has_no_source_location(function: Callable[[KubeObject], object]) -> None:
-    """When the `decode` function raises an ordinary validation error, or is compiled code such as `int`, `Validator`
-    should not append "raised at file:line" to the message, as it does for likely bugs.
+    """When the user's `decode` function raises an ordinary validation error, or is a builtin such as `int`, the
+    reported error should not include "raised at file:line". That location is only for likely bugs in the user's code.
     """
     problems = Validator([], function)(BAD)[1]
     assert problems
     assert all("raised at" not in problem.reason for problem in problems)
 
 
-async def test_bug_shows_nothing_of_a_sensitive_object(caplog: pytest.LogCaptureFixture) -> None:
+async def test_exception_from_decode_does_not_leak_a_secret_value(caplog: pytest.LogCaptureFixture) -> None:
     """When the `decode` function raises an exception that quotes a Secret's value, the value should appear neither in
     the log nor in the quarantine's record of the Secret.
     """
@@ -178,7 +180,9 @@ async def test_bug_shows_nothing_of_a_sensitive_object(caplog: pytest.LogCapture
 
 
 def test_decode_that_returns_none_quarantines_the_object() -> None:
-    """When `decode` returns None, it should quarantine the object with that reason, instead of caching None."""
+    """When the user's `decode` function returns None for an object, that object should be reported as invalid, with a
+    hint that a `return` may be missing. A falsy result such as 0 is valid.
+    """
     (problem,) = Validator([], lambda obj: None)(BAD)[1]
     assert str(problem) == "decode returned None; is a return missing?"
     assert paths(checks.duration("spec.drainTimeout"), decode=lambda obj: None) == ["spec.drainTimeout"]

@@ -188,7 +188,7 @@ def test_oversized_log_is_read_in_bounded_memory() -> None:
     assert peak < 6 * MAX_LINE
 
 
-def test_arbitrary_bytes_give_printable_clues() -> None:
+def test_errors_in_a_garbled_log_are_described_in_printable_ascii() -> None:
     """When a log mixes fragments of decode errors with invalid UTF-8 and terminal escape sequences, `Log.read` should
     not raise, and should describe each error that it finds in printable ASCII.
     """

@@ -127,9 +127,9 @@ def test_prefixes_wrapping_and_adjacent_lines_do_not_change_the_clues() -> None:
 
 @pytest.mark.parametrize("prefix", PREFIXES)
 @pytest.mark.parametrize("width", [70, 1000])
-def test_two_errors_keep_their_kinds(prefix: str, width: int) -> None:
-    """When a log has consecutive decode errors for HelmRepository and Shop among unrelated lines, the log parser should
-    attribute each error to the kind named on the error's own line.
+def test_each_error_is_attributed_to_the_kind_on_its_own_line(prefix: str, width: int) -> None:
+    """When consecutive log lines contain decode errors for two different Kubernetes kinds, the log parser should
+    attribute each error to the kind named on its own line.
     """
     second = "an error occurred, and the cache is not ready: failed to list *v1.Shop: unable to parse quantity's suffix"
     lines = [

@@ -100,8 +100,8 @@ def test_backends_track_the_addresses_of_pods(server, client):
 
 @pytest.mark.long
 def test_watch_loop_reports_a_missed_deletion(server):
-    """When the guide's watch loop misses a deletion and its resourceVersion expires, the loop should still print the
-    deletion, and exit on SIGTERM.
+    """When the example watch loop in docs/blocking.md misses a pod's DELETED event and its resourceVersion then
+    expires, it should still print that the pod was deleted.
     """
     with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
         assert process.stdout.readline() == "web-1 Running\n"

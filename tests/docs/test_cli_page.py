@@ -83,7 +83,9 @@ async def shell(
 
 @pytest.mark.long
 async def test_scan_prints_the_documented_output(shell: Shell) -> None:
-    """When one of 60 NodePools is invalid, `kube-informer scan` should print what the page shows and exit with 1."""
+    """When one of 60 NodePools is invalid, `kube-informer scan` should print the output shown in docs/cli.md and exit
+    with 1.
+    """
     code, out, err = await shell.run(SCAN)
     assert (code, out) == (1, SCANNED)
     assert err == f"looking at the whole cluster of {shell.server.url} (context fake)\n"
@@ -119,7 +121,9 @@ async def test_gate_stops_the_pipeline_and_writes_a_report(shell: Shell) -> None
 
 @pytest.mark.long
 async def test_watch_prints_the_documented_output(shell: Shell) -> None:
-    """When a NodePool is fixed during `watch`, it should print what the page shows, apart from the times."""
+    """When an invalid NodePool is corrected while `kube-informer watch` runs, the command should print the lines shown
+    in docs/cli.md. Timestamps, patch bodies and line order are not compared.
+    """
     process = await shell.start(f"exec {WATCH.strip()}")
     assert process.stdout is not None
     async with within(process):
@@ -163,7 +167,9 @@ def members(heading: str) -> set[str]:
 
 
 async def test_scan_report_has_the_documented_fields(shell: Shell) -> None:
-    """When a scan prints JSON, it should have exactly the fields in the page's table."""
+    """When `kube-informer scan` runs with `-o json`, its output should have exactly the top-level fields that
+    docs/cli.md lists.
+    """
     _, out = await shell.command(f"{SCAN.strip()} -o json")
     assert json.loads(out).keys() == members("The report as JSON")
 

@@ -11,7 +11,9 @@ from tests.docs.pages import program
 
 
 async def test_program_connects_with_a_kubeconfig_from_a_secret(tmp_path: Path) -> None:
-    """When a Secret holds the kubeconfig of another cluster, the program should count that cluster's nodes."""
+    """When a Secret holds the kubeconfig of another cluster, the `count_remote_nodes` example in docs/connecting.md
+    should connect to that cluster and count its nodes.
+    """
     async with FakeApiServer([SECRETS]) as local, FakeApiServer([NODES]) as remote, local.api_client() as api:
         remote.tokens = {"remote-token"}
         remote.create(NODES, {"metadata": {"name": "node-1"}})

@@ -16,8 +16,8 @@ PAGE = "custom-sources"
 
 
 async def test_invalid_and_known_bad_pools_are_quarantined(capsys: pytest.CaptureFixture[str]) -> None:
-    """When one NodePool is invalid and another is listed by name as known to be bad, the guide's informer should
-    quarantine both and deliver only the third.
+    """When one of three NodePools has an invalid duration and another is on a denylist, the example informer in
+    docs/custom-sources.md should quarantine both as invalid. It should deliver only the remaining NodePool.
     """
     names = program(PAGE, "node_pools")
     resource = names["NODEPOOLS"]
@@ -59,8 +59,9 @@ class Inventory:
 
 
 async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
-    """When a host inventory outside Kubernetes changes, an informer on the guide's `hosts_source` should mirror it, and
-    list it again if the inventory has discarded the changes that the informer needs.
+    """When an informer watches a host database through the `hosts_source` example in docs/custom-sources.md, its cache
+    should mirror that database. If the database compacts its change history, the informer should relist, as after a
+    410.
     """
     inventory = Inventory()
     inventory.write("db-1", port=22)
@@ -79,8 +80,9 @@ async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
 
 
 async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
-    """When an informer watches an external database through the guide's `hosts_source`, and the connection breaks after
-    every multi-row transaction, no change should be lost. Delete handlers should receive complete objects.
+    """When the `hosts_source` example in docs/custom-sources.md loses its database connection after every multi-row
+    transaction, an informer that uses it should miss no change. Delete handlers should still receive each deleted row's
+    fields.
     """
     inventory, deleted = Inventory(), []
     inventory.breaks_after_each_transaction = True
@@ -93,5 +95,5 @@ async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
 
 
 def test_documented_unit_test_passes() -> None:
-    """When a reader runs the page's unit test, it should pass without a server."""
+    """When the example unit test in docs/custom-sources.md is run, it should pass without an API server."""
     program(PAGE, "test_a_known_bad_host_returns")["test_a_known_bad_host_returns"]()

@@ -14,11 +14,11 @@ from tests.docs.pages import blocks, program
 PAGE = "degraded-mode"
 
 
-async def test_changed_known_bad_keys_reach_the_handlers_and_the_log(
+async def test_denylist_changes_reach_the_handlers_and_the_log(
     capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the guide's `set_known_bad` adds a NodePool to the set of objects to quarantine and removes it again, the
-    informer should call the handlers both times and log the lines that the guide quotes.
+    """When the `set_known_bad` example in docs/degraded-mode.md adds a NodePool to a denylist and then removes it, the
+    informer should notify its handlers both times. The log should match the lines on that page.
     """
     names = program("custom-sources", "node_pools")
     set_known_bad = program(PAGE, "set_known_bad")["set_known_bad"]
@@ -42,8 +42,8 @@ async def test_changed_known_bad_keys_reach_the_handlers_and_the_log(
 
 
 async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
-    """When a ConfigMap that lists objects as `namespace/name` is edited, emptied and deleted, the guide's
-    `guarded_informer` should always quarantine exactly the listed objects.
+    """When a ConfigMap holds a denylist of objects, the example informer in docs/degraded-mode.md should hide exactly
+    those objects from its lister. This should remain true as the ConfigMap is edited, emptied and deleted.
     """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:
@@ -65,8 +65,8 @@ async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCapt
 
 
 async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """When an entry in the set of known-bad objects can never match, because it lacks a namespace or ends in a newline,
-    the informer should log the warning that the guide quotes.
+    """When an informer's denylist of `namespace/name` strings has entries that lack a namespace or end in a newline,
+    the informer should log the warning shown in docs/degraded-mode.md. Such entries can never match.
     """
     names = program("custom-sources", "node_pools")
     async with FakeApiServer([names["NODEPOOLS"]]) as server, server.api_client() as api:
@@ -75,9 +75,9 @@ async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptu
     assert [f"WARNING {message}\n" for message in caplog.messages] == [blocks(PAGE, "text")[2]]
 
 
-async def test_recovers_after_too_many_keys_are_corrected() -> None:
-    """When a ConfigMap lists more objects to quarantine than `max_bad` allows, the informer should report "failing",
-    and recover once the list is shortened.
+async def test_informer_recovers_once_the_denylist_is_short_enough() -> None:
+    """When a denylist in a ConfigMap marks two objects as invalid and an informer tolerates only one (`max_bad=1`), the
+    informer should report "failing". It should recover once one entry is removed.
     """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:

@@ -17,7 +17,9 @@ pytestmark = pytest.mark.real_time
 
 
 async def test_commands_print_the_documented_output(shell: Shell) -> None:
-    """When the page's commands run, they should print the documented output and JSON fields."""
+    """When the `kube-informer scan --error` commands in docs/diagnosis.md are run, they should print the output shown
+    there. With `-o json`, the output should have the fields that docs/cli.md lists.
+    """
     prometheuses = Resource("monitoring.coreos.com", "v1", "prometheuses", kind="Prometheus")
     shell.server.add_resource(prometheuses)
     metadata = {"name": "main", "namespace": "metrics"}

@@ -25,8 +25,8 @@ def started(seconds_ago):
 
 
 def test_readme_example_throttles_only_the_blocked_node():
-    """When a PDB blocks evictions on one of two nodes, the README's `one_pass` should skip only that node for about 30
-    s, and return the remaining time as its requeue delay.
+    """When a PDB blocks evictions on one of two nodes, the README's example eviction loop should skip only that node
+    for about 30 s. Each call should request a requeue for the end of those 30 s.
     """
     names, attempts, now = program(README, "one_pass"), [], 0.0
     names["throttle"] = EvictionThrottle(clock=lambda: now)
@@ -61,9 +61,9 @@ def test_pass_requeues_for_the_nearest_deadline():
     assert results.requeue.delay <= 10
 
 
-def test_pass_requeues_after_a_minute_if_evictions_are_accepted():
-    """When all evictions are accepted, `one_pass` from docs/throttle.md should ask to be requeued after a minute, long
-    before the drain times out.
+def test_example_requeues_after_a_minute_if_evictions_are_accepted():
+    """When all evictions on a node are accepted, the example eviction loop in docs/throttle.md should request a requeue
+    after one minute, instead of waiting for its ten-minute timeout.
     """
     results = program("throttle", "one_pass")["one_pass"]({"node": started(0)}, lambda _node: [], EvictionThrottle())
     assert results.requeue.delay == 60
@@ -72,8 +72,8 @@ def test_pass_requeues_after_a_minute_if_evictions_are_accepted():
 @pytest.mark.parametrize("other", [RefusalKind.GONE, RefusalKind.REPLACED, RefusalKind.FORBIDDEN])
 @pytest.mark.parametrize("order", [1, -1])
 def test_mixed_rejections_requeue_after_the_interval(other, order):
-    """When a PDB blocks one pod and another pod is gone, recreated or forbidden to evict, the `one_pass` examples in
-    the README and docs/throttle.md should both ask to be requeued after about 30 s.
+    """When a PDB blocks one eviction and another fails differently, for example with a 403, the example eviction loops
+    in the README and docs/throttle.md should requeue after about 30 s.
     """
 
     def evict(_node):

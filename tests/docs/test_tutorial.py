@@ -36,7 +36,9 @@ def website(name: str, refresh: str) -> dict[str, Any]:
 
 
 def test_code_blocks_add_up_to_the_example_file() -> None:
-    """When the page's code blocks are concatenated, they should equal the example file."""
+    """When the operator's code blocks in docs/tutorial.md are concatenated, they should equal docs/examples/tutorial.py
+    without its module docstring.
+    """
     docstring, _, rest = EXAMPLE.read_text().partition("\n\n")
     assert docstring.startswith('"""')
     assert rest == "\n\n".join(PROGRAM)
@@ -118,8 +120,9 @@ async def test_config_map_is_kept_if_its_website_becomes_invalid(running: FakeAp
 @pytest.mark.real_time
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
-    """When the shell commands in docs/tutorial.md run against its demo API server, the operator should report the
-    invalid Website, and both Websites should have a ConfigMap after the fix.
+    """When the shell commands in docs/tutorial.md create one valid and one invalid custom resource, the tutorial's
+    operator should report the invalid one. Once a later command corrects it, the operator should have created a
+    ConfigMap for each.
     """
     _, cluster, export, _crd, create, start, play, _ = blocks("tutorial", "sh")
     (tmp_path / "docs").symlink_to(DOCS)

@@ -25,8 +25,8 @@ STUCK = {
 
 @pytest.mark.long
 def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
-    """When a Job has completed, the guide's blocking example should print the completion time. When the Job has failed,
-    the example should raise.
+    """When the synchronous `wait_for_migration` example in docs/waiting.md waits for a Job that has completed, it
+    should print the completion time. If the Job has failed, the example should raise WaitError.
     """
     client = pytest.importorskip("kubernetes.client")
     wait_for_migration = program("waiting", "wait_for_migration")["wait_for_migration"]

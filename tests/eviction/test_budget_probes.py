@@ -37,18 +37,18 @@ def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
     return [ref for ref in pods if ref not in skipped]
 
 
-def test_a_spared_pod_is_never_skipped(world) -> None:
-    """When a PDB has enough healthy pods but `disruptionsAllowed: 0`, `BudgetIndex` (the PDB cache) should still choose
-    an unready pod for eviction, as Kubernetes permits. It should skip the ready pod.
+def test_unready_pod_is_chosen_if_its_pdb_has_enough_healthy_pods(world) -> None:
+    """When a PDB with enough healthy pods but `disruptionsAllowed: 0` covers a ready and an unready pod, the PDB cache
+    should choose only the unready pod for eviction. Kubernetes permits that eviction.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=1))
     unready = pod("web-1", ready=False)
     assert tried(world, FIRST, unready) == [unready]
 
 
-def test_pods_take_turns_as_the_probe(world) -> None:
-    """When a PDB keeps blocking two pods, `BudgetIndex` (the PDB cache) should alternate between them for its probes. A
-    probe is an eviction that is sent every 30 s in case the cached PDB is stale.
+def test_periodic_eviction_attempts_alternate_between_blocked_pods(world) -> None:
+    """When a PDB keeps blocking two pods, the PDB cache should permit one eviction attempt every 30 s, alternating
+    between the pods. These attempts reveal whether the cached PDB is stale.
     """
     for expected in (FIRST, SECOND, FIRST):
         world.clock.advance(30)
@@ -56,9 +56,9 @@ def test_pods_take_turns_as_the_probe(world) -> None:
         respond(world, expected, BLOCKED)
 
 
-def test_a_probe_is_reserved_for_five_seconds(world) -> None:
-    """When it is node n2's turn to probe a blocking PDB, `BudgetIndex` (the PDB cache) should wait five seconds for n2
-    before it lets n1 probe instead. A probe is an eviction that is sent in case the cached PDB is stale.
+def test_periodic_attempt_is_reserved_for_the_next_pod_for_five_seconds(world) -> None:
+    """When a PDB blocks two pods and only the first has been tried, the PDB cache should reserve the next periodic
+    eviction attempt for the second. If that attempt goes unused for five seconds, the first pod may be retried.
     """
     respond(world, FIRST, BLOCKED)
     world.block("n2", SECOND)
@@ -70,9 +70,9 @@ def test_a_probe_is_reserved_for_five_seconds(world) -> None:
 
 
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
-def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, expected) -> None:
-    """When a PDB's `disruptionsAllowed` goes from 1 to 0, `BudgetIndex` should restart its 30 s probe timer, but not
-    for an update from 0 to 0. A probe is an eviction that is sent in case the cached PDB is stale.
+def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expected) -> None:
+    """When a PDB's `disruptionsAllowed` drops from 1 to 0, the PDB cache should schedule an eviction attempt 30 s
+    later, in case its copy goes stale. An update that leaves the value at 0 should not restart that timer.
     """
     world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
@@ -82,9 +82,9 @@ def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, 
 
 
 @pytest.mark.parametrize(("refusal", "expected"), [(BLOCKED, [SECOND]), (TIMED_OUT, [FIRST, SECOND])])
-def test_a_pdb_that_needs_all_pods_has_each_tried_once(world, refusal, expected) -> None:
-    """When a PDB requires all of its pods to stay available, `BudgetIndex` should still try to evict each pod once. A
-    request that times out does not count as that attempt.
+def test_each_pod_is_tried_once_under_a_permanently_blocking_pdb(world, refusal, expected) -> None:
+    """When a PDB requires all of its pods to stay available, the PDB cache should still permit one eviction attempt per
+    pod, because a webhook may react by migrating the pod. A request that times out does not count.
     """
     world.index.set(needs_all_pods())
     respond(world, FIRST, refusal)
@@ -92,9 +92,10 @@ def test_a_pdb_that_needs_all_pods_has_each_tried_once(world, refusal, expected)
 
 
 @pytest.mark.parametrize(("healthy", "woken"), [(2, []), (1, ["n1"])])
-def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy, woken) -> None:
-    """When a PDB requires all of its pods and one of them becomes unhealthy, `BudgetIndex` should call its `wake`
-    callback to enqueue the blocked node. The node's next eviction should still wait the full 30 s.
+def test_node_is_enqueued_if_a_permanently_blocking_pdb_loses_a_pod(world, healthy, woken) -> None:
+    """When a PDB permanently blocks a node's drain and its `currentHealthy` drops, the PDB cache should enqueue that
+    node without shortening its eviction retry delay. The blocked pod may have completed, which only a reconcile can
+    find out.
     """
     world.index.set(needs_all_pods())
     world.block("n1")
@@ -112,9 +113,10 @@ def test_a_pdb_that_needs_all_pods_wakes_nodes_when_it_loses_one(world, healthy,
         pytest.param(FINISHED, SECOND, FINISHED, 30, id="finished before its rejection"),
     ],
 )
-def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting, current, retry_in) -> None:
-    """When a PDB blocked a running pod that has since completed, `BudgetIndex.release_finished` should cut the node's
-    retry delay from 30 s to 1 s. Any other pod should leave the delay unchanged.
+def test_eviction_is_retried_sooner_once_a_blocked_pod_completes(world, rejected, waiting, current, retry_in) -> None:
+    """When a PDB blocked a running pod that has since completed, `BudgetIndex.release_finished` should let evictions on
+    its node resume after 1 s instead of 30 s. Nothing should change if the pod still runs, was never blocked, or
+    completed before its rejection.
     """
     respond(world, rejected, BLOCKED)
     world.block("n1", waiting)
@@ -127,8 +129,8 @@ def test_a_blocked_pod_that_finishes_releases_its_node(world, rejected, waiting,
     [(0, FIRST, None, ["n2"]), (1, FIRST, 0, []), (0, FINISHED, 0, []), (1, FINISHED, 1, [])],
 )
 def test_an_accepted_eviction_corrects_the_cached_status(world, allowed, evicted, headroom, woken) -> None:
-    """When the server accepts the eviction of a running pod, `BudgetIndex` should decrement the PDB's cached
-    `disruptionsAllowed`. A value that was already 0 must be stale, so the other blocked nodes should be told to retry.
+    """When a running pod's eviction is accepted, the PDB cache should decrement its copy of `disruptionsAllowed`. If
+    that copy was already 0, it was stale, so another node that waits for the same PDB should be enqueued.
     """
     world.index.set(budget(allowed=allowed))
     world.block("n2", SECOND)

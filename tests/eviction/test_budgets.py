@@ -169,7 +169,7 @@ def test_invalid_namespace_is_rejected(namespace: str) -> None:
 
 
 def test_non_string_namespace_is_rejected() -> None:
-    """When a namespace is not a string, it should raise a TypeError that names the pod."""
+    """When `PodRef` is given a list as a pod's namespace, it should raise a TypeError that names the pod."""
     with pytest.raises(
         TypeError, match=r"the namespace of pod 'web-0' must be a string that names one namespace, not \['a', 'b'\]"
     ):
@@ -249,9 +249,9 @@ def test_pdb_without_a_namespace_is_rejected(world: IndexHarness) -> None:
         world.index.set({"metadata": {"name": "web"}})
 
 
-def test_budget_of_names_only_a_pdb_that_restricts_the_pod(world) -> None:
-    """When a PDB has enough healthy pods, `BudgetIndex.budget_of` should name it for a ready pod, but return None for
-    an unready pod, which may be evicted anyway. `headroom` should return the PDB's `disruptionsAllowed`.
+def test_pdb_lookup_returns_none_for_an_evictable_unready_pod(world) -> None:
+    """When a PDB has enough healthy pods, `BudgetIndex.budget_of` should return its namespace and name for a ready pod,
+    but None for an unready pod. Kubernetes lets the unready pod be evicted regardless of `disruptionsAllowed`.
     """
     world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
     assert world.index.budget_of(pod()) == ("default", "web")
@@ -269,9 +269,9 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 # ---------------------------------------------------------------- waking up
 
 
-def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> None:
-    """When a PDB's `disruptionsAllowed` rises from 0 to 1, `BudgetIndex` should end the blocked node's retry delay
-    early, and enqueue that node through the `wake` callback.
+def test_node_is_enqueued_once_its_pdb_allows_a_disruption(world: IndexHarness) -> None:
+    """When a PDB has blocked a node's drain and its `disruptionsAllowed` rises to 1, the PDB cache should enqueue that
+    node and allow the eviction to be retried at once.
     """
     world.index.set(budget())
     world.block("n1")
@@ -282,8 +282,8 @@ def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> 
 
 
 def test_flapping_pdb_keeps_attempts_a_second_apart(world: IndexHarness) -> None:
-    """When a PDB flips between blocking and allowing ten times a second, a blocked node should still wait a full second
-    after its rejected eviction.
+    """When a PDB blocks an eviction and then flips between allowing and blocking ten times a second, `EvictionThrottle`
+    should allow a retry only after a full second.
     """
     world.index.set(budget())
     world.block("n1")
@@ -297,7 +297,7 @@ def test_flapping_pdb_keeps_attempts_a_second_apart(world: IndexHarness) -> None
     assert world.take_woken() == ["n1"]
 
 
-def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness) -> None:
+def test_each_allowed_disruption_enqueues_the_longest_waiting_node(world: IndexHarness) -> None:
     """When five nodes wait for a PDB and it starts to allow two disruptions, `BudgetIndex` should tell only the two
     longest-waiting nodes to retry. The next two disruptions should go to the next two nodes.
     """
@@ -314,9 +314,9 @@ def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness
     assert world.throttle.peek("n4") is not None
 
 
-def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
-    """When one PDB blocks a node's pod and an unrelated PDB (other labels or another namespace) allows disruptions,
-    `BudgetIndex` should not tell the node to retry.
+def test_unrelated_pdbs_trigger_no_eviction_retry(world: IndexHarness) -> None:
+    """When one PDB blocks a pod's eviction and a PDB for other labels or another namespace allows disruptions, the PDB
+    cache should not trigger a retry of that eviction.
     """
     world.index.set(budget())
     world.block("n1")
@@ -336,9 +336,9 @@ def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
     ],
     ids=["stale", "negative", "no status"],
 )
-def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When a PDB update has an outdated `observedGeneration`, an empty status or a negative `disruptionsAllowed`,
-    `BudgetIndex` should not tell the blocked node to retry its eviction.
+def test_stale_or_malformed_pdb_status_triggers_no_eviction_retry(world: IndexHarness, changed: dict[str, Any]) -> None:
+    """When a PDB blocks an eviction and is then updated with an outdated `observedGeneration`, an empty status or a
+    negative `disruptionsAllowed`, the PDB cache should not trigger a retry.
     """
     world.index.set(budget())
     world.block("n1")
@@ -346,9 +346,9 @@ def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, 
     assert world.take_woken() == []
 
 
-def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) -> None:
-    """When two PDBs block a pod, `BudgetIndex` should tell the pod's node to retry after both PDBs are deleted, and not
-    after the first.
+def test_eviction_is_retried_once_all_blocking_pdbs_are_deleted(world: IndexHarness) -> None:
+    """When two PDBs block a pod's eviction, the PDB cache should trigger a retry of that eviction only after both PDBs
+    are deleted.
     """
     world.index.set(budget())
     world.index.set(budget("other"))
@@ -359,9 +359,9 @@ def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) ->
     assert world.take_woken() == ["n1"]
 
 
-def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
-    """When a blocking PDB's selector is changed so that it no longer matches a pod, `BudgetIndex` should tell that
-    pod's node to retry the eviction.
+def test_eviction_is_retried_once_the_pdb_stops_selecting_the_pod(world: IndexHarness) -> None:
+    """When a PDB blocks a pod's eviction and its selector is then changed to exclude that pod, the PDB cache should
+    trigger a retry of the eviction.
     """
     world.index.set(budget())
     world.block("n1")
@@ -369,9 +369,9 @@ def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
     assert world.take_woken() == ["n1"]
 
 
-def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
-    """When a PDB rejects an eviction before the watch has delivered that PDB, `BudgetIndex` should still tell the pod's
-    node to retry once the PDB allows a disruption.
+def test_eviction_rejected_before_its_pdb_is_cached_is_still_retried(world: IndexHarness) -> None:
+    """When a PDB blocks an eviction before the watch has delivered that PDB, the PDB cache should still trigger a retry
+    once the PDB allows a disruption.
     """
     world.block("n1")
     world.index.set(budget())
@@ -381,8 +381,8 @@ def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
 
 
 def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
-    """When a blocked pod was passed without its labels, so that its PDB is unknown, `BudgetIndex` should tell the pod's
-    node to retry as soon as any PDB in the namespace allows a disruption.
+    """When an eviction is blocked and the pod's labels are unknown, the PDB cache should trigger a retry once any PDB
+    in the pod's namespace allows a disruption.
     """
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
@@ -390,9 +390,9 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: Index
     assert world.take_woken() == ["n1"]
 
 
-def test_headroom_during_the_attempt_is_not_missed(world: IndexHarness) -> None:
-    """When the watch shows that a PDB allows a disruption again just before an eviction's 429 arrives, `BudgetIndex`
-    should not miss that update. The node should be told to retry after 1 s instead of 30 s.
+def test_pdb_that_unblocks_during_an_eviction_triggers_an_early_retry(world: IndexHarness) -> None:
+    """When a watch event shows that a PDB allows a disruption just before an eviction's 429 arrives, the PDB cache
+    should trigger a retry after 1 s instead of 30 s.
     """
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
@@ -423,9 +423,9 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
         ([budget(allowed=1), budget("other", DB)], "set", budget("other", DB, allowed=1), False),
     ],
 )
-def test_deselection_during_the_attempt_wakes_the_key(world, before, method, changed, is_woken) -> None:
-    """When a PDB is deleted or gets a new selector just before an eviction's rejection arrives, `BudgetIndex` should
-    tell the node once to retry. It should not do so if the change does not unblock the pod.
+def test_pdb_that_stops_covering_a_pod_mid_eviction_triggers_a_retry(world, before, method, changed, is_woken) -> None:
+    """When a PDB is deleted or gets a new selector just before an eviction's rejection arrives, the PDB cache should
+    trigger one early retry, provided that the change unblocks the pod.
     """
     for one in before:
         world.index.set(one)
@@ -440,9 +440,9 @@ def test_deselection_during_the_attempt_wakes_the_key(world, before, method, cha
     assert world.take_woken() == []
 
 
-def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> None:
-    """When the server rejects an eviction although the cached PDB allowed it all along, `BudgetIndex` should not tell
-    the node to retry early. Otherwise a stale cache would cause a retry every second.
+def test_stale_cached_pdb_triggers_no_early_retry(world: IndexHarness) -> None:
+    """When the API server rejects an eviction although the cached PDB allowed it all along, the PDB cache should not
+    trigger an early retry. Otherwise a stale cache would cause a retry every second.
     """
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -453,9 +453,9 @@ def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> Non
     assert world.take_woken() == []
 
 
-def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
-    """When a PDB starts to allow one disruption just before three nodes receive 429s for their evictions, `BudgetIndex`
-    should tell only one of those nodes to retry.
+def test_one_allowed_disruption_enqueues_only_one_node(world: IndexHarness) -> None:
+    """When a PDB starts to allow one disruption just before evictions of pods on three nodes return 429, the PDB cache
+    should enqueue only one of those nodes for a retry.
     """
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
@@ -469,9 +469,9 @@ def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
 
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
-def test_key_that_stopped_waiting_uses_no_disruption(world: IndexHarness, ended: str) -> None:
-    """When the first blocked node has stopped waiting, for example because its retry succeeded, `BudgetIndex` should
-    give the PDB's next disruption to the second node.
+def test_disruption_is_not_wasted_on_a_node_that_stopped_waiting(world: IndexHarness, ended: str) -> None:
+    """When a PDB that blocked two nodes' drains allows one disruption, the PDB cache should enqueue the second node if
+    the first has stopped waiting, for example after a successful retry.
     """
     world.index.set(budget())
     world.block("n1")
@@ -488,8 +488,8 @@ def test_key_that_stopped_waiting_uses_no_disruption(world: IndexHarness, ended:
 
 
 def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
-    """When `prune` has removed a blocked node from the throttle, `BudgetIndex` should give the PDB's next disruption to
-    the next blocked node.
+    """When a PDB blocks two nodes' drains and `EvictionThrottle.prune` discards the first node's retry state, the PDB
+    cache should enqueue the second node once one disruption is allowed.
     """
     world.index.set(budget())
     world.block("n1")
@@ -500,7 +500,9 @@ def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
 
 
 def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
-    """When blocked nodes keep joining and leaving the cluster and the PDB never changes, the index should not grow."""
+    """When an unchanging PDB blocks evictions on 500 successive nodes that are never retried, the PDB cache should drop
+    its old records of those nodes instead of growing.
+    """
     world.index.set(budget())
     for number in range(500):
         world.block(number)
@@ -534,9 +536,9 @@ def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> 
         (budget(allowed=1, currentHealthy=3, desiredHealthy=2), ["n1", "n2", "n3"]),
     ],
 )
-def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken) -> None:
-    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, `BudgetIndex` should tell
-    those pods' nodes to retry. These retries should not count against `disruptionsAllowed`.
+def test_unready_pods_are_retried_without_using_a_disruption(world, changed, woken) -> None:
+    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, the PDB cache should
+    trigger a retry of those pods' evictions. These retries should not count against `disruptionsAllowed`.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=2))
     for node, is_ready in [("n1", False), ("n2", True), ("n3", False)]:
@@ -545,9 +547,9 @@ def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken
     assert world.take_woken() == woken
 
 
-def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> None:
-    """When a node is blocked by a PDB that is not cached yet, and a PDB for other pods allows a disruption,
-    `BudgetIndex` should not tell the node to retry.
+def test_unrelated_pdb_triggers_no_retry_if_the_blocking_pdb_is_uncached(world) -> None:
+    """When an eviction is blocked by a PDB that is not cached yet, and a PDB for other pods allows a disruption, the
+    PDB cache should not trigger a retry.
     """
     world.block("n1")
     world.index.set(budget("db", DB, allowed=1))
@@ -573,7 +575,7 @@ async def test_predicted_rejection_sends_no_request(world: IndexHarness) -> None
     assert world.take_woken() == ["n1"]
 
 
-async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None:
+async def test_overlapping_pdbs_are_reported_without_sending_an_eviction(world: IndexHarness) -> None:
     """When two cached PDBs match the same pod, `evict_node` should report the pod as blocked and name both PDBs,
     without sending an eviction.
     """
@@ -588,7 +590,7 @@ async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None
     assert world.take_woken() == ["n1"]
 
 
-async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> None:
+async def test_evictions_are_limited_to_the_allowed_disruptions(world: IndexHarness) -> None:
     """When a PDB allows two disruptions and ten of its pods are on the node, `evict_node` should send two evictions and
     report the other eight pods as blocked.
     """
@@ -649,9 +651,9 @@ async def test_one_probe_covers_all_pods_of_a_pdb(world: IndexHarness) -> None:
     assert len(api.evictions) == 1
 
 
-async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
-    """When a PDB allows two disruptions and the first two pods are already deleted, `evict_node` should evict the next
-    two pods in the same call.
+async def test_deleted_pods_do_not_count_against_allowed_disruptions(world: IndexHarness) -> None:
+    """When `evict_node` is given four pods under a PDB that allows two disruptions, and the first two are already
+    deleted, it should evict the other two in the same call.
     """
     api = FakeApi({"web-0": GONE, "web-1": GONE})
     world.index.set(budget(allowed=2))
@@ -660,7 +662,7 @@ async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
     assert [one.outcome for one in result.results] == ["gone", "gone", "evicted", "evicted"]
 
 
-async def test_timed_out_probe_ends_the_pass(world: IndexHarness) -> None:
+async def test_other_pods_of_a_blocking_pdb_are_not_tried_after_a_timeout(world: IndexHarness) -> None:
     """When `evict_node` sends one eviction to check whether a PDB still blocks and that request times out, it should
     not try the PDB's other pods in the same call.
     """
@@ -677,7 +679,7 @@ POLICY_DENIAL = error_response(422, "ValidatingAdmissionPolicy 'hold' with bindi
 
 
 @pytest.mark.parametrize("denial", [WEBHOOK_DENIAL, POLICY_DENIAL], ids=["webhook", "policy"])
-async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(world, denial) -> None:
+async def test_next_pod_is_evicted_if_admission_denies_the_first_eviction(world, denial) -> None:
     """When a PDB allows one disruption and an admission webhook or policy denies the first pod's eviction, `evict_node`
     should evict exactly one other pod instead.
     """
@@ -689,7 +691,7 @@ async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(worl
     assert [name for name, _ in api.evictions] == ["web-0", "web-1"]
 
 
-async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
+async def test_other_pods_of_a_blocking_pdb_are_not_tried_after_a_webhook_denial(world) -> None:
     """When `evict_node` sends one eviction to check whether a PDB still blocks and a webhook denies that request, it
     should not try the PDB's other pods in the same call.
     """

@@ -55,7 +55,9 @@ async def test_only_the_unprotected_pod_is_evicted(server: FakeApiServer, api: A
 
 
 async def test_dry_run_keeps_the_pod(server: FakeApiServer, api: Any) -> None:
-    """When `dry_run` is set, it should send `dryRun=All` and keep the pod."""
+    """When `evict` is called with `dry_run=True`, it should send `dryRun=All`, and the pod should still exist
+    afterwards.
+    """
     pod = create(server, "web-0")
     assert (await evict(api, pod, dry_run=True)).outcome is Outcome.EVICTED
     assert server.get(PODS, "web-0")
@@ -94,7 +96,9 @@ async def test_connection_failure_is_transient(client: str) -> None:
 
 
 async def test_blocking_client_is_rejected(client: str) -> None:
-    """When a synchronous client is passed, it should raise an error that names the asyncio client."""
+    """When `evict` is given a synchronous Kubernetes client, it should raise a TypeError that recommends
+    `kubernetes.aio`.
+    """
     api = open_blocking_client(client)
     with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
         await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
@@ -117,7 +121,9 @@ async def test_expired_token_is_refreshed(
 
 
 async def test_truncated_error_response_is_transient(server: FakeApiServer, api: Any) -> None:
-    """When the body of an error response is cut off, it should classify the failure as transient."""
+    """When an eviction gets a 404 whose body is cut off by a connection reset, `evict` should report a transient
+    failure.
+    """
     server.faults.add(POST, faults.Script(b'{"kind":', faults.Wait(1), End.RESET, status=404))
     refusal = (await evict(api, create(server, "web-0"))).refusal
     assert refusal is not None

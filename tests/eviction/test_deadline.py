@@ -33,7 +33,9 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
         (0, Requeue.DONE, None),
     ],
 )
-def test_clamp_only_shortens_and_exactly(start: float, timeout: Any, wanted: Requeue, expected: float | None) -> None:
+def test_clamp_caps_the_requeue_delay_at_the_exact_remaining_time(
+    start: float, timeout: Any, wanted: Requeue, expected: float | None
+) -> None:
     """When the deadline comes before a requeue is due, `Deadline.clamp` should shorten the delay to exactly the
     remaining time, without a floating-point error.
     """
@@ -43,7 +45,9 @@ def test_clamp_only_shortens_and_exactly(start: float, timeout: Any, wanted: Req
 
 @given(st.floats(0.001, 1e6), st.floats(0, 2e6), st.one_of(st.none(), st.floats(0, 1e6)))
 def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: float, wanted: float | None) -> None:
-    """When a requeue is clamped, its delay should never grow, be negative or exceed the remaining time."""
+    """When `Deadline.clamp` limits a requeue delay, the result should be non-negative, and no longer than either the
+    original delay or the time left until the deadline.
+    """
     clock = Clock(0.0)
     deadline = Deadline.since(START, timeout, now=START, clock=clock)
     clock.advance(elapsed)
@@ -95,7 +99,9 @@ def test_a_wall_clock_jump_does_not_move_a_deadline_that_exists(jump: float) -> 
 
 
 def test_backward_clock_does_not_extend_the_deadline() -> None:
-    """When the monotonic clock steps back, it should not extend the deadline."""
+    """When the monotonic clock jumps back an hour after a 10 s `Deadline` is created, `Deadline.remaining` should still
+    return 10 s.
+    """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(-3600)
@@ -109,7 +115,9 @@ def test_zero_timeout_is_unlimited_or_expired_as_chosen() -> None:
 
 
 def test_time_zones_do_not_matter() -> None:
-    """When `start` and `now` are in different time zones or span a DST change, it should compare absolute times."""
+    """When `Deadline.since` is given a start time and a current time that differ in time zone or span a DST change, it
+    should count the time that really elapsed.
+    """
     berlin = ZoneInfo("Europe/Berlin")
     before = datetime(2026, 3, 29, 1, 59, tzinfo=berlin)
     after = datetime(2026, 3, 29, 3, 0, tzinfo=berlin)  # one minute later
@@ -138,9 +146,9 @@ def test_invalid_timeout_is_rejected(timeout: Any) -> None:
         Deadline.since(START, timeout)
 
 
-def test_naive_datetime_is_rejected() -> None:
-    """When `Deadline.since` is given a datetime without a time zone, or an invalid option such as `zero="never"`, it
-    should raise a ValueError that names the argument.
+def test_naive_datetime_or_unknown_option_value_is_rejected() -> None:
+    """When `Deadline.since` is given a datetime without a time zone, it should raise a ValueError that names the
+    argument. The same applies to an unknown value for `zero`, the option that says what a timeout of 0 means.
     """
     with pytest.raises(ValueError, match="started_at must have a time zone"):
         Deadline.since(datetime(2026, 1, 1), 10)  # noqa: DTZ001 - the mistake under test

@@ -26,7 +26,9 @@ def test_public_names_are_sorted_and_documented() -> None:
 
 
 def test_throttle_docstring_explains_in_memory_state() -> None:
-    """When the throttle's docstring is read, it should explain why the state is not persisted and what a restart costs."""
+    """When a user reads the docstring of `EvictionThrottle`, the text should explain that eviction retry delays are
+    kept only in memory, and that losing them costs one immediate attempt.
+    """
     text = eviction.EvictionThrottle.__doc__ or ""
     for word in ("in memory", "Losing it", "one immediate attempt", "annotation"):
         assert word in text

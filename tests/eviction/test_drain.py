@@ -116,8 +116,8 @@ async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latenc
     assert beside == pytest.approx(alone)
 
 
-async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
-    """When a drain's timeout is 9 s and its blocked eviction is retried only every 30 s, the operator should still
+async def test_drain_timeout_is_noticed_before_the_next_eviction_retry() -> None:
+    """When an operator drains a node with a 9 s timeout and retries a blocked eviction only every 30 s, it should still
     notice the timeout after 9 s.
     """
     api = FakeApi()
@@ -140,9 +140,9 @@ async def test_one_refused_pod_does_not_hold_up_its_siblings() -> None:
     assert [one.name for one in first.blocked] == ["db-0"]
 
 
-async def test_a_restart_costs_one_attempt() -> None:
-    """When an operator restarts during a blocked node's 30 s retry delay, it should retry the eviction immediately, and
-    then every 30 s again.
+async def test_restarted_operator_retries_at_once_and_then_every_30_seconds() -> None:
+    """When an operator restarts while waiting to retry a PDB-blocked eviction, it should retry immediately, and then
+    every 30 s as before.
     """
     api = FakeApi()
     pods = blocked_pods(1, api.answers)  # type: ignore[arg-type]  # as above

@@ -76,7 +76,9 @@ async def test_request_has_a_uid_precondition_and_a_timeout(api: FakeApi) -> Non
 
 
 async def test_dry_run_is_sent_in_the_query(api: FakeApi) -> None:
-    """When `dry_run` is set, it should send `dryRun=All` in the query, where admission sees it."""
+    """When `evict` is called with `dry_run=True`, it should put `dryRun=All` in the eviction request's query string,
+    where admission sees it.
+    """
     await evict(api, pod("web-0"), dry_run=True)
     assert api.calls[-1][2]["query_params"] == [("dryRun", "All")]
 
@@ -132,7 +134,9 @@ async def test_missing_response_times_out_as_transient(api: FakeApi, limit: floa
 
 
 async def test_the_connection_is_given_back(api: FakeApi) -> None:
-    """When a request ends, it should release the connection, or close it if reading the response was interrupted."""
+    """When `evict` has read an eviction's response, it should release the HTTP connection to the pool. If reading the
+    response times out, it should close the connection instead.
+    """
     await evict(api, pod("web-0"))
     assert EVICTED.log.pop() == "release"
 
@@ -148,7 +152,9 @@ async def test_the_connection_is_given_back(api: FakeApi) -> None:
 
 
 async def test_cancellation_propagates(api: FakeApi) -> None:
-    """When the task is cancelled, it should raise CancelledError."""
+    """When an asyncio task is cancelled while its `evict` call waits for a response, `evict` should let the
+    CancelledError propagate.
+    """
     api.answers["web-0"] = lambda: asyncio.sleep(3600)
     task = asyncio.create_task(evict(api, pod("web-0")))
     await asyncio.sleep(1)
@@ -274,7 +280,9 @@ async def test_discovery_is_asked_once_per_client(version: str) -> None:
 
 
 async def test_rejected_v1_falls_back_to_v1beta1() -> None:
-    """When discovery fails and policy/v1 is rejected, it should switch to policy/v1beta1 and remember that."""
+    """When API discovery fails and the server does not accept policy/v1 Evictions, `evict` should retry with
+    policy/v1beta1 and keep using that version.
+    """
 
     class Old(FakeApi):
         async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
@@ -339,9 +347,11 @@ async def test_throttled_pass_sends_nothing_and_keeps_its_message(
     assert len(api.evictions) == 3
 
 
-async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a previously blocked pod is evicted, `evict_node` should remove the node from the throttle and request no
-    requeue.
+async def test_successful_eviction_clears_the_retry_state_of_its_node(
+    api: FakeApi, throttle: EvictionThrottle, clock: Clock
+) -> None:
+    """When `evict_node` succeeds in evicting a pod that a PDB blocked earlier, it should discard the node's retry state
+    and request no requeue.
     """
     api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
@@ -353,10 +363,12 @@ async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: Evicti
 
 
 @pytest.mark.parametrize("pods", [[], [pod("a", terminating=True)]], ids=["empty", "only terminating"])
-async def test_node_without_pods_to_evict_is_cleared(
+async def test_retry_delay_is_dropped_once_no_pod_is_left_to_evict(
     api: FakeApi, throttle: EvictionThrottle, pods: list[PodRef]
 ) -> None:
-    """When a blocked node has no pod left to evict, `evict_node` should clear that node's retry delay."""
+    """When a PDB blocked an eviction earlier but the node now has no pod left to evict, `evict_node` should cancel the
+    node's retry delay and request no requeue.
+    """
     api.answers = {"b": pdb_rejection()}
     await evict_node(api, "n1", [pod("b")], throttle=throttle)
     result = await evict_node(api, "n1", pods, throttle=throttle)
@@ -433,8 +445,12 @@ async def test_concurrency_is_bounded(api: FakeApi, throttle: EvictionThrottle) 
 
 
 @pytest.mark.parametrize("how", ["cancelled", "bug"])
-async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: EvictionThrottle, how: str) -> None:
-    """When `evict_node` is cancelled or raises, the throttle should delay the node's next attempt by one interval."""
+async def test_interrupted_evict_node_call_delays_the_next_attempt(
+    api: FakeApi, throttle: EvictionThrottle, how: str
+) -> None:
+    """When `evict_node` is cancelled or raises an exception, the next eviction attempt on that node should be delayed
+    by the usual 30 s.
+    """
     api.answers = {"a": KeyError("bug") if how == "bug" else lambda: asyncio.sleep(3600)}
     task = asyncio.create_task(evict_node(api, "n1", [pod("a")], throttle=throttle))
     await asyncio.sleep(1)
@@ -446,7 +462,7 @@ async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: Eviction
     assert (denied.reason, denied.retry_in) == ("interval", 30)
 
 
-async def test_two_passes_at_once_send_one_batch(api: FakeApi, throttle: EvictionThrottle) -> None:
+async def test_concurrent_calls_for_one_node_evict_each_pod_once(api: FakeApi, throttle: EvictionThrottle) -> None:
     """When two `evict_node` calls for the same node run concurrently, only one should send evictions. The other should
     report that it was throttled.
     """
@@ -475,9 +491,9 @@ async def test_with_the_throttle_off_a_blocked_node_does_not_spin(api: FakeApi, 
     assert result.requeue == Requeue.after(1)
 
 
-def test_the_condition_text_is_short_and_stable() -> None:
-    """When eight pods are blocked, `NodeResult.message` should list the first five by name, followed by "and 3 more".
-    The text should not change with the pods' order or the PDB's number of healthy pods.
+def test_message_about_blocked_evictions_is_short_and_stable() -> None:
+    """When a PDB blocks the eviction of eight pods, `NodeResult.message` should name the first five, followed by "and 3
+    more". The text should not change with the pods' order or the PDB's number of healthy pods.
     """
     names = [f"web-{number}" for number in range(8)]
     texts = set()
@@ -494,9 +510,10 @@ def test_the_condition_text_is_short_and_stable() -> None:
 
 
 @pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, pdb_rejection()], ids=["evicted", "overload", "budget"])
-async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throttle, other_response) -> None:
-    """When an eviction on node n1 finds the API server overloaded, `evict_node` should report only "the API server is
-    overloaded" for node n2, without naming any pod of n1.
+async def test_overload_message_does_not_name_pods_of_another_node(throttle, other_response) -> None:
+    """When an overloaded API server rejects an eviction on one node, an `evict_node` call for a second node should
+    report only "the API server is overloaded". An overload pauses all nodes, but the message must not name the first
+    node's pods.
     """
     api = FakeApi({"web-0": OVERLOAD, "web-1": other_response})
     pods = [pod("web-0"), pod("web-1")]

@@ -77,8 +77,8 @@ async def test_each_rejection_is_classified_over_http(
 
 
 async def test_old_server_gets_v1beta1_evictions() -> None:
-    """When the server has only policy/v1beta1, `evict` should use that version from the first eviction. It should also
-    recognize that server's 429 for a PDB that is still being processed, which has no Retry-After.
+    """When the API server has only policy/v1beta1, `evict` should use that version from the first eviction. If a PDB is
+    still being processed, `evict` should report that cause, although such a server's 429 has no Retry-After header.
     """
     async with FakeApiServer([PODS, BETA_BUDGETS], bookmark_period=None) as server, server.api_client() as api:
         evictions = FakeEvictions(server, budgets=BETA_BUDGETS)
@@ -93,7 +93,9 @@ async def test_old_server_gets_v1beta1_evictions() -> None:
 
 
 async def test_invalid_utf8_body_is_classified(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
-    """When a rejection's body is not valid UTF-8, it should still classify it."""
+    """When a PDB blocks an eviction and the 429's body contains invalid UTF-8, `evict` should still report a PDB as the
+    cause.
+    """
     body = b'{"kind":"Status","message":"\xff","details":{"causes":[{"reason":"DisruptionBudget","message":"\xfe"}]}}'
     server.faults.add(match(subresource="eviction"), faults.Answer(429, body))
     result = await evict(api, create(server, "web-0"))
@@ -105,7 +107,9 @@ async def test_invalid_utf8_body_is_classified(server: FakeApiServer, evictions:
 async def test_a_broken_connection_is_tried_once(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, then: faults.End
 ) -> None:
-    """When the connection breaks before the response, the request should not be repeated: the pod may be gone already."""
+    """When the connection breaks or stalls before an eviction's response arrives, `evict` should report a transient
+    failure without resending the request. The eviction may already have taken effect.
+    """
     server.faults.add(match(subresource="eviction"), faults.NoAnswer(then), times=None)
     result = await evict(api, create(server, "web-0"), timeout=5)
     assert result.refusal is not None
@@ -113,11 +117,11 @@ async def test_a_broken_connection_is_tried_once(
     assert posts(server) == 1
 
 
-async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
+async def test_pod_is_evicted_within_two_seconds_after_its_pdb_unblocks(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When a PDB informer delivers `disruptionsAllowed: 1`, `BudgetIndex` should tell the blocked node to retry. The
-    pod should be evicted within 2 s instead of after the 30 s retry delay.
+    """When a PDB has blocked a pod's eviction and an informer then delivers `disruptionsAllowed: 1`, the pod should be
+    evicted within 2 s, instead of after the usual 30 s retry delay.
     """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))

@@ -85,8 +85,8 @@ async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
 async def test_two_tasks_for_one_node_send_one_request(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When two tasks call `evict_node` for the same node at once, only one should send the eviction. A new throttle, as
-    after a restart, should allow another attempt immediately.
+    """When two tasks share an `EvictionThrottle` and call `evict_node` for the same node at once, only one should send
+    an eviction. A new `EvictionThrottle`, as after a restart, should allow another attempt immediately.
     """
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     ref = create(server, "db-1", "db")
@@ -115,8 +115,8 @@ NONE = Requeue.from_result(requeue_after=0)
     ids=["a", "b", "c", "e empty", "e none"],
 )
 def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expected: Requeue) -> None:
-    """When `soonest` or `PassResults` combines several requeues, it should return the earliest, whatever their order.
-    `Requeue.DONE` (no requeue) is ignored, and a negative delay means now.
+    """When a reconcile requests several requeues, such as after 30 s and after 2 s, the earliest should win, whatever
+    their order. This applies to both helpers that combine requeues, `soonest` and `PassResults`.
     """
     for order in itertools.permutations(requeues):
         assert soonest(*order) == expected
@@ -127,9 +127,9 @@ def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expe
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["30", "2", "raise"])), ids="-".join)
-def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> None:
-    """When a reconcile has three `with results.collect(...)` blocks and one raises, `PassResults` should record the
-    exception in `errors`, and still return the earliest requeue of the other two.
+def test_exception_for_one_node_keeps_the_requeues_of_the_others(order: tuple[str, ...]) -> None:
+    """When a reconcile handles three nodes and raises for one, the earliest requeue of the other two should still
+    apply. `PassResults`, which collects each node's result, should also record the exception.
     """
     results = PassResults(clock=Clock())
     for part in order:
@@ -179,19 +179,19 @@ def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: boo
     ],
     ids=["c none", "c zero", "d", "e", "f", "g"],
 )
-def test_clamp_handles_missing_and_future_times(
+def test_requeue_delay_is_capped_only_if_the_drain_has_a_deadline(
     started: float | None, timeout: float | None, wanted: Requeue, expected: float
 ) -> None:
-    """When a `Deadline` has no timeout or no start time, `clamp` should leave a requeue delay unchanged. If the start
-    is in the future or no requeue was requested, it should requeue after at most the timeout.
+    """When a drain has a start time and a timeout, `Deadline.clamp` should cap the requeue delay at that timeout, even
+    if the start is in the future. If either is missing, the delay should stay unchanged.
     """
     began = None if started is None else START + timedelta(seconds=started)
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected
 
 
 async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, api: ApiClient) -> None:
-    """When the server delays every eviction by 100 s, a loop of `evict_node` calls should still end exactly at its
-    two-hour deadline.
+    """When a PDB blocks a drain that has a two-hour timeout, the drain should end after exactly two hours, even if the
+    API server takes 100 s to respond to each eviction.
     """
     FakeEvictions(server)
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
@@ -254,8 +254,8 @@ ANSWERS = {
 async def test_each_response_gets_its_kind_and_delay(
     server: FakeApiServer, api: ApiClient, answer: faults.Answer, kind: str, wait: float | None
 ) -> None:
-    """When the server accepts or rejects an eviction, `evict_node` should return the matching `Outcome` or
-    `RefusalKind` and requeue delay. The message for a rejection should name the node and the pod.
+    """When the API server responds to an eviction, `evict_node` should classify the response and choose a requeue
+    delay. For example, a 503 means overload and a retry after 1 s, while a deleted pod needs no retry.
     """
     server.faults.add(match(subresource="eviction"), answer)
     throttle = EvictionThrottle(30, clock=asyncio.get_running_loop().time)
@@ -270,7 +270,7 @@ async def test_each_response_gets_its_kind_and_delay(
         assert ("budget" in result.message) is ("budget" in kind)
 
 
-async def test_a_retry_after_beyond_the_limit_does_not_outlive_it(server: FakeApiServer, api: ApiClient) -> None:
+async def test_retry_after_is_capped_at_the_drain_deadline(server: FakeApiServer, api: ApiClient) -> None:
     """When Retry-After is 120 s and the drain's deadline is 50 s away, `evict_node` should requeue after 50 s."""
     server.faults.add(match(subresource="eviction"), ANSWERS["e"][0])
     clock = asyncio.get_running_loop().time

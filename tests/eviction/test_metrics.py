@@ -12,7 +12,7 @@ from .test_budgets import budget
 from .test_budgets import pod as labelled
 
 
-async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
+async def test_eviction_metrics_have_no_node_or_pod_labels() -> None:
     """When `evict_node` is given `EvictionMetrics`, it should record attempts, throttled calls and latencies without
     node or pod names in the labels.
     """
@@ -53,8 +53,9 @@ async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
 
 
 async def test_overload_has_its_own_labels() -> None:
-    """When the API server is overloaded, the metrics should count the rejected eviction with `result="overloaded"`, and
-    the next throttled call with `reason="overload"`.
+    """When an overloaded API server rejects an eviction, the metrics should count that attempt with
+    `result="overloaded"`. Another node's evictions are then postponed, which should be counted with
+    `reason="overload"`.
     """
     registry, throttle = CollectorRegistry(), EvictionThrottle(30, clock=Clock())
     metrics = EvictionMetrics(registry, throttle=throttle)
@@ -65,7 +66,7 @@ async def test_overload_has_its_own_labels() -> None:
     assert registry.get_sample_value("eviction_throttled_total", {"reason": "overload"}) == 1
 
 
-def test_releases_without_a_resume_do_not_pile_up() -> None:
+def test_unblocked_nodes_that_are_never_retried_leak_no_memory() -> None:
     """When PDBs unblock 10,000 nodes that are never retried, `EvictionMetrics` should not leak memory. It stores the
     time at which each node was unblocked, and should drop those older than ten minutes.
     """
@@ -86,9 +87,9 @@ def test_duplicate_registration_is_rejected() -> None:
 
 
 @pytest.mark.parametrize(("seconds", "recorded"), [(600, 600), (601, 0)])
-def test_old_release_is_not_recorded_as_a_resume_latency(throttle, clock, seconds, recorded) -> None:
-    """When a node's evictions succeed more than ten minutes after a PDB unblocked it, `EvictionMetrics` should not
-    record that time in `eviction_resume_latency_seconds`.
+def test_resume_latency_above_ten_minutes_is_not_recorded(throttle, clock, seconds, recorded) -> None:
+    """When a drain resumes more than ten minutes after a PDB stopped blocking it, the metric
+    `eviction_resume_latency_seconds` should omit that delay. A delay of exactly ten minutes should be recorded.
     """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=throttle)

@@ -23,9 +23,9 @@ def test_only_a_later_attempt_increases_the_pause(started: float, wait: float) -
 
 
 @pytest.mark.parametrize(("started", "wait"), [(9, 2), (10, 2), (11, 1)])
-def test_only_a_later_attempt_resets_the_pause(started: float, wait: float) -> None:
-    """When an eviction gets a normal response, `OverloadPause` should reset its backoff only if that eviction began
-    after the server reported the overload.
+def test_only_an_eviction_sent_after_an_overload_resets_the_backoff(started: float, wait: float) -> None:
+    """When evictions back off because the API server reported an overload, a normal response should reset the backoff
+    only if its request was sent after that report.
     """
     pause = OverloadPause()
     pause.extend(OVERLOAD, now=10, started=5)

@@ -19,8 +19,8 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def test_elapsed_time_is_subtracted_from_delays() -> None:
-    """When a requeue after 30 s is added to `PassResults`, `requeue` should return 10 s once 20 s have passed, and
-    `Requeue.NOW` once 40 s have passed.
+    """When a reconcile requests a requeue after 30 s and then runs for another 20 s, the resulting delay should be 10
+    s. If it runs for 40 s, the requeue should be immediate.
     """
     clock = Clock()
     results = PassResults(clock=clock)
@@ -33,9 +33,9 @@ def test_elapsed_time_is_subtracted_from_delays() -> None:
 
 
 @given(st.lists(st.tuples(st.floats(0, 1000), st.floats(0.001, 1000)), min_size=1), st.floats(0, 1000))
-def test_the_next_pass_comes_at_the_earliest_moment(reports: list[tuple[float, float]], rest: float) -> None:
-    """When requeues are reported at different times, it should requeue at the earliest due time, or now if that has
-    passed.
+def test_requeue_that_is_due_first_wins(reports: list[tuple[float, float]], rest: float) -> None:
+    """When a reconcile requests several requeues at different moments, the one that is due first should win. If that
+    requeue is already overdue, the delay should be zero.
     """
     clock = Clock(0.0)
     results = PassResults(clock=clock)
@@ -47,9 +47,9 @@ def test_the_next_pass_comes_at_the_earliest_moment(reports: list[tuple[float, f
     assert results.requeue.delay == pytest.approx(max(0.0, min(moments) - clock.now), abs=1e-6)
 
 
-def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
-    """When two 30 s requeues are added to `PassResults` and the result is read microseconds later on the real clock,
-    the delay should be exactly 30 s, and not 29.9999 s.
+def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay() -> None:
+    """When a reconcile requests a requeue after 30 s and ends microseconds later on the real clock, the resulting delay
+    should be exactly 30 s, not 29.9999 s.
     """
     results = PassResults()
     results.add("b", Requeue.after(30))
@@ -58,9 +58,9 @@ def test_a_short_pass_on_the_real_clock_returns_what_was_reported() -> None:
 
 
 @pytest.mark.parametrize("by", ["add", "collect", "report"])
-def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> None:
-    """When a deadline expires during a reconcile, `PassResults` should requeue immediately despite its minimum delay
-    (`floor`). The next reconcile should respect the minimum again, to avoid a hot loop.
+def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> None:
+    """When a drain's deadline expires during a reconcile, the requeue should be immediate, despite a configured minimum
+    delay. The next reconcile should respect that minimum again, to avoid a hot loop.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -86,8 +86,8 @@ def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> N
 
 
 def test_nested_results_keep_their_deadline() -> None:
-    """When a `PassResults` with a minimum delay of 5 s is given the result of another `PassResults` whose deadline is 3
-    s away, it should requeue after 3 s, so that the deadline is not missed.
+    """When a node pool's reconcile result is merged into a cluster-wide result, a drain deadline in that pool should
+    still apply. A deadline 3 s away overrides the cluster's minimum requeue delay of 5 s.
     """
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
@@ -96,9 +96,9 @@ def test_nested_results_keep_their_deadline() -> None:
     assert cluster.requeue == Requeue.after(3)
 
 
-def test_failed_part_is_requeued() -> None:
-    """When the code inside `with results.collect(...)` raises before it requests a requeue, `PassResults` should
-    requeue after 30 s. If `collect` was given an earlier `deadline`, it should requeue then.
+def test_exception_for_a_node_causes_a_requeue() -> None:
+    """When a reconcile raises while handling one node, it should be requeued after 30 s, or at that node's drain
+    deadline if the deadline comes first.
     """
     clock = Clock()
     results = PassResults(clock=clock)
@@ -111,8 +111,8 @@ def test_failed_part_is_requeued() -> None:
 
 
 def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
-    """When the code inside `with results.collect(deadline=...)` raises in every reconcile, `PassResults` should requeue
-    immediately once, as the deadline expires. The next reconcile should get the normal 30 s delay.
+    """When reconciling a node keeps raising past its drain deadline, the retries should not become a hot loop. The
+    reconcile during which the deadline expires is requeued immediately, but the next one after 30 s.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -128,8 +128,8 @@ def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
 
 
 def test_exception_keeps_all_reported_requeues() -> None:
-    """When a `PassResults.collect` block reports a requeue and then raises, both the requeue and the exception should
-    be kept.
+    """When a reconcile requests a requeue for a node and then raises while handling that node, the reconcile's result
+    should contain both the requeue and the exception.
     """
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
@@ -147,8 +147,8 @@ def test_exception_keeps_all_reported_requeues() -> None:
 
 
 def test_two_exceptions_for_one_node_are_both_reported() -> None:
-    """When the work on one node raises twice inside `with results.collect(node)`, `results.errors[node]` should be an
-    ExceptionGroup with both exceptions.
+    """When two operations on the same node each raise during one reconcile, the error recorded for that node should be
+    an ExceptionGroup with both exceptions.
     """
     results = PassResults(clock=Clock())
     for text in ("one", "two"):
@@ -163,14 +163,16 @@ def test_two_exceptions_for_one_node_are_both_reported() -> None:
 
 
 def test_no_errors_raise_nothing() -> None:
-    """When no exception was collected, `PassResults.raise_errors` should not raise."""
+    """When nothing failed during a reconcile, `PassResults.raise_errors` should do nothing. That method re-raises the
+    exceptions that were caught during the reconcile.
+    """
     PassResults().raise_errors()
 
 
 @pytest.mark.parametrize("error", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
 def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
-    """When a `PassResults.collect` block raises CancelledError, SystemExit or the like, the exception should propagate,
-    and the requeue that the block reported should be kept.
+    """When a reconcile raises CancelledError, SystemExit or the like while handling a node, the exception should
+    propagate instead of being recorded as that node's error. Any requeue already requested should be kept.
     """
     results = PassResults(clock=Clock())
 
@@ -184,8 +186,10 @@ def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
     assert (dict(results.errors), results.requeue) == ({}, Requeue.NOW)
 
 
-async def test_a_cancelled_pass_ends() -> None:
-    """When a task is cancelled inside a `PassResults.collect` block, it should end instead of running the next block."""
+async def test_cancelled_reconcile_does_not_continue_with_the_next_node() -> None:
+    """When a reconcile is cancelled while handling the first of two nodes, it should end with CancelledError instead of
+    continuing with the second node.
+    """
 
     async def one_pass() -> None:
         results = PassResults(clock=Clock())
@@ -218,8 +222,8 @@ async def test_a_cancelled_pass_ends() -> None:
 def test_floor_and_ceiling_never_delay_a_deadline(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
-    """When `PassResults` has a minimum (`floor`) or maximum (`ceiling`) delay, it should apply them, but never postpone
-    a requeue past an upcoming deadline.
+    """When a minimum (`floor`) or maximum (`ceiling`) requeue delay is configured, a reconcile's requeue should respect
+    it. If a drain times out sooner than the minimum, the requeue should come at that timeout instead.
     """
     deadline = None
     if left is not None:
@@ -239,17 +243,17 @@ def test_floor_and_ceiling_never_delay_a_deadline(
 
 @pytest.mark.parametrize("bounds", [{"floor": -1}, {"floor": math.nan}, {"ceiling": True}, {"floor": 5, "ceiling": 2}])
 def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
-    """When `PassResults` is given an invalid minimum or maximum delay, such as `floor=-1` or a `floor` above the
-    `ceiling`, it should raise a ValueError that names the argument.
+    """When a minimum or maximum requeue delay is invalid, such as `floor=-1`, `PassResults` should raise a ValueError
+    that names the argument. That class combines the requeues of one reconcile.
     """
     with pytest.raises(ValueError, match=r"floor|ceiling"):
         PassResults(**bounds)
 
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
-def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_seconds, expected) -> None:
-    """When a reconcile requests a requeue after 60 s and also has a `PassResults.collect` block with a 10 s deadline,
-    it should be requeued at that deadline, even though the block itself requests nothing.
+def test_deadline_of_a_skipped_node_shortens_the_requeue_delay(clock, block_seconds, expected) -> None:
+    """When a reconcile requests a 60 s requeue for one node and skips another whose drain times out in 10 s, it should
+    be requeued at that timeout.
     """
     results = PassResults(floor=5, clock=clock)
     results.add("b", Requeue.after(60))
@@ -258,9 +262,9 @@ def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_second
     assert (results.requeue, results.source) == (Requeue.after(expected), "a")
 
 
-def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> None:
-    """When a reconcile requests a requeue after 60 s, a `PassResults.collect` block that requests nothing and has no
-    upcoming deadline should not shorten that delay.
+def test_skipped_node_without_an_upcoming_deadline_keeps_the_requeue_delay(clock) -> None:
+    """When a reconcile skips a node whose drain deadline is unset or has already expired, a 60 s requeue requested for
+    another node should stay at 60 s.
     """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
@@ -272,9 +276,9 @@ def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> N
     assert results.requeue == Requeue.after(60)
 
 
-def test_a_pass_that_skips_every_part_is_done(clock) -> None:
-    """When nothing in a reconcile requests a requeue, `PassResults` should return `Requeue.DONE` (no requeue), even if
-    one of its `collect` blocks was given a deadline.
+def test_deadline_of_a_skipped_node_alone_causes_no_requeue(clock) -> None:
+    """When a reconcile requests no requeue for any node, it should not be requeued, even if it skipped a node with an
+    upcoming drain deadline. That node may already be drained.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
@@ -283,30 +287,36 @@ def test_a_pass_that_skips_every_part_is_done(clock) -> None:
     assert (results.requeue, results.source) == (Requeue.DONE, None)
 
 
-def test_a_number_in_place_of_a_requeue_names_the_argument() -> None:
-    """When `PassResults.add` is given a number, it should raise a TypeError that suggests `Requeue.after(seconds)`."""
+def test_number_in_place_of_a_requeue_raises_type_error() -> None:
+    """When a caller requests a requeue with a plain number instead of a `Requeue` object, the call should raise a
+    TypeError that suggests `Requeue.after(seconds)`.
+    """
     with pytest.raises(TypeError, match=r"^requeue must be a Requeue or None, not int; .*Requeue\.after\(seconds\)"):
         PassResults().add("a", 30)  # type: ignore[arg-type]  # the mistake under test
 
 
 def test_equal_bounds_give_a_fixed_delay(clock) -> None:
-    """When the minimum (`floor`) and maximum (`ceiling`) delay are both 5 s, `PassResults` should requeue after 5 s."""
+    """When the minimum and maximum requeue delays are both set to 5 s, a reconcile that requests an immediate requeue
+    should be requeued after 5 s.
+    """
     results = PassResults(floor=5, ceiling=5, clock=clock)
     results.add("a", Requeue.NOW)
     assert results.requeue == Requeue.after(5)
 
 
-def test_a_finished_part_does_not_hide_later_parts(clock) -> None:
-    """When `Requeue.DONE` is added before a requeue after 5 s, `PassResults` should still requeue after 5 s."""
+def test_finished_node_does_not_cancel_the_requeue_of_another(clock) -> None:
+    """When a reconcile reports that one node is finished and then requests a 5 s requeue for another, it should be
+    requeued after 5 s.
+    """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
     results.add("b", Requeue.after(5))
     assert results.requeue == Requeue.after(5)
 
 
-def test_a_custom_clock_has_no_tolerance(clock) -> None:
-    """When `PassResults` has an injected clock, it should subtract even a very short elapsed time from a requeue delay.
-    For example, 1 s becomes 0.9375 s after 0.0625 s.
+def test_short_elapsed_time_on_an_injected_clock_shortens_the_requeue_delay(clock) -> None:
+    """When only 0.0625 s pass on an injected clock after a reconcile requests a requeue, that time should still be
+    subtracted from the delay. The real clock would ignore up to 0.1 s.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(1))

@@ -103,18 +103,24 @@ def test_a_pod_without_a_status_has_an_unknown_state() -> None:
 
 
 def test_a_dict_in_snake_case_is_read() -> None:
-    """When a pod comes from a client's `to_dict`, it should read the fields under their snake_case names."""
+    """When a pod dict has a snake_case `deletion_timestamp`, as the Python client's `to_dict()` produces, `PodRef.of`
+    should recognize the pod as terminating.
+    """
     assert PodRef.of(pod("a", deletion_timestamp="2026-01-01T00:00:00Z")).terminating
 
 
 def test_a_uid_that_is_not_a_string_counts_as_missing() -> None:
-    """When a pod's uid is a number, it should reject the pod."""
+    """When a pod's uid is a number, `PodRef.of` should treat the uid as missing and raise a ValueError that says "no
+    metadata.uid".
+    """
     with pytest.raises(ValueError, match=r"no metadata\.uid"):
         PodRef.of(pod("a", uid=7))
 
 
 def test_static_pod_of_the_dynamic_client_is_skipped() -> None:
-    """When the pods come from the dynamic client, `pods_to_evict` should skip the static pod and select the other."""
+    """When `pods_to_evict` is given a static pod and an ordinary pod from the Kubernetes dynamic client, it should
+    select only the ordinary pod.
+    """
     dynamic = pytest.importorskip("kubernetes.dynamic.resource")
     pods = [pod("static", "Node", annotations=MIRROR), pod("web", annotations={"team": "shop"})]
     selected = pods_to_evict(dynamic.ResourceInstance(None, {"kind": "Pod", **one}) for one in pods)

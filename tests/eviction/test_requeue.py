@@ -44,7 +44,9 @@ def test_non_positive_delay_means_now(delay: Any, expected: float) -> None:
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, "5", "", True, False, None, b"1", [], 10**400])
 def test_invalid_delay_is_rejected(value: Any) -> None:
-    """When a delay is not a finite number, it should raise a ValueError in every constructor."""
+    """When a requeue delay is not a finite number, such as NaN or "5", creating a `Requeue` with that delay should
+    raise a ValueError.
+    """
     with pytest.raises(ValueError, match="finite number of seconds"):
         Requeue.after(value)
     with pytest.raises(ValueError, match="finite number of seconds"):
@@ -81,7 +83,9 @@ def test_requeues_have_no_order_and_no_negative_delay() -> None:
 
 @given(st.lists(REQUEUES, max_size=6), st.randoms(use_true_random=False))
 def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any) -> None:
-    """When requeues come in any order, nested in any way, the earliest should win."""
+    """When `soonest` combines several requeue delays, it should return the shortest, whatever their order. Combining
+    them in groups, as in `soonest(soonest(a, b), soonest(c))`, should give the same result.
+    """
     shuffled = list(items)
     rng.shuffle(shuffled)
     expected = soonest(*items)
@@ -93,8 +97,8 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
 
 
 def test_requeue_and_source_do_not_depend_on_order() -> None:
-    """When six tasks of a reconcile add their requeues to `PassResults` in any order, it should always return the
-    earliest. `source`, the name of the task that asked for it, should not vary either, even in a tie.
+    """When a reconcile combines the requeues of six nodes in any order, the earliest requeue should win. If two nodes
+    tie, the same node should always be reported as the requeue's `source`.
     """
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
@@ -107,8 +111,10 @@ def test_requeue_and_source_do_not_depend_on_order() -> None:
 
 
 @pytest.mark.parametrize("items", [(), (None,), (None, Requeue.DONE)])
-def test_nothing_wanted_is_done(items: tuple[Requeue | None, ...]) -> None:
-    """When given no requeues, or only None and `Requeue.DONE`, `soonest` and `PassResults` should return DONE."""
+def test_combining_no_requeue_requests_gives_no_requeue(items: tuple[Requeue | None, ...]) -> None:
+    """When nothing in a reconcile requests a requeue, the combined result should be `Requeue.DONE`, which means no
+    requeue.
+    """
     assert soonest(*items) == Requeue.DONE
     results = PassResults()
     for item in items:
@@ -164,9 +170,9 @@ print(NodeResult("n1", Requeue.DONE, blocked, None).message)
 
 
 @pytest.mark.long
-def test_nothing_depends_on_the_hash_seed() -> None:
-    """When a script prints the results of `PassResults` and other eviction helpers under different values of
-    `PYTHONHASHSEED`, its output should be identical.
+def test_requeues_and_messages_do_not_depend_on_the_hash_seed() -> None:
+    """When Python runs with different values of `PYTHONHASHSEED`, the eviction library should choose the same requeue,
+    list blocked nodes in the same order, and produce the same status message.
     """
     seen = {
         subprocess.run(

@@ -44,8 +44,8 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 
 
 def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `release`, which ends a retry delay early, is called after a node's delay has already ended, it should not
-    reset how long the node has been blocked (`blocked_for`).
+    """When a PDB keeps blocking a node's evictions, cancelling a retry delay that has already ended should not reset
+    how long the node has been blocked. `EvictionThrottle.release` is the call that cancels a delay.
     """
     block(throttle, "n1")
     clock.advance(30.001)
@@ -88,8 +88,10 @@ def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> 
     assert throttle.acquire("n1")
 
 
-def test_success_clears_the_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a node's eviction succeeds after a rejection, the throttle should forget the node and that rejection."""
+def test_successful_retry_clears_the_earlier_rejection(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an eviction on a node is rejected and its retry succeeds, `EvictionThrottle` should forget the rejection and
+    allow further evictions on that node immediately.
+    """
     block(throttle, "n1")
     clock.advance(30)
     with take(throttle, "n1") as permit:
@@ -100,8 +102,10 @@ def test_success_clears_the_key(throttle: EvictionThrottle, clock: Clock) -> Non
     assert denied(throttle, "n1").refusal is None
 
 
-def test_other_keys_are_not_slowed(throttle: EvictionThrottle) -> None:
-    """When one node is blocked, it should not delay another."""
+def test_blocked_node_does_not_delay_other_nodes(throttle: EvictionThrottle) -> None:
+    """When a PDB blocks an eviction on one node, `EvictionThrottle` should still allow evictions on another node
+    immediately.
+    """
     block(throttle, "n1")
     for _ in range(3):
         with take(throttle, "n2") as permit:
@@ -109,9 +113,9 @@ def test_other_keys_are_not_slowed(throttle: EvictionThrottle) -> None:
 
 
 @pytest.mark.parametrize("first", ["refused", "succeeded"])
-def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle, first: str) -> None:
-    """When one eviction attempt for a node reports both a rejection (`refused`) and a success (`succeeded`), in either
-    order, the throttle should delay the node as rejected.
+def test_rejection_overrides_success_within_one_drain_attempt(throttle: EvictionThrottle, first: str) -> None:
+    """When an attempt to drain a node evicts one pod but a PDB blocks another, `EvictionThrottle` should delay the next
+    attempt, whichever result is reported first.
     """
     with take(throttle, "n1") as permit:
         answers: list[Callable[[], None]] = [lambda: permit.refused(BLOCKED), permit.succeeded]
@@ -121,9 +125,11 @@ def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle,
 
 
 @pytest.mark.parametrize("error", [None, RuntimeError, asyncio.CancelledError, KeyboardInterrupt])
-def test_unreported_outcome_delays_the_key(throttle: EvictionThrottle, error: type[BaseException] | None) -> None:
-    """When a `with throttle.acquire(node)` block ends without calling `succeeded` or `refused`, the throttle should
-    delay that node for one interval.
+def test_attempt_without_a_reported_outcome_delays_the_retry(
+    throttle: EvictionThrottle, error: type[BaseException] | None
+) -> None:
+    """When an attempt to drain a node returns or raises without reporting a result, `EvictionThrottle` should count it
+    as failed and delay the next attempt by 30 s.
     """
 
     def leave() -> None:
@@ -139,9 +145,9 @@ def test_unreported_outcome_delays_the_key(throttle: EvictionThrottle, error: ty
     assert denied(throttle, "n1").retry_in == 30
 
 
-def test_exception_after_success_delays_the_key(throttle: EvictionThrottle) -> None:
-    """When a `with throttle.acquire(node)` block raises after calling `succeeded`, the throttle should still delay that
-    node.
+def test_exception_after_success_delays_the_retry(throttle: EvictionThrottle) -> None:
+    """When an attempt to drain a node reports success but then raises, `EvictionThrottle` should count it as failed and
+    delay the next attempt.
     """
 
     def attempt() -> None:
@@ -155,8 +161,8 @@ def test_exception_after_success_delays_the_key(throttle: EvictionThrottle) -> N
 
 
 def test_last_rejection_stays_visible_between_attempts(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a node is waiting to retry or its retry is in flight, the throttle should still report the last rejection,
-    so that a status condition built from it stays stable.
+    """When a PDB keeps rejecting a node's evictions, `EvictionThrottle` should report the last rejection both between
+    and during retries, so that a status condition showing it does not flap.
     """
     block(throttle, "n1")
     seen = []
@@ -174,10 +180,10 @@ def test_last_rejection_stays_visible_between_attempts(throttle: EvictionThrottl
     assert seen == [BLOCKED] * 20
 
 
-def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
-    throttle: EvictionThrottle, clock: Clock
-) -> None:
-    """When several attempts for a node are rejected in a row, `blocked_for` should be the time since the first one."""
+def test_blocked_duration_counts_from_the_first_rejection(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a node's evictions are rejected four times, 30 s apart, `EvictionThrottle` should report that the node has
+    been blocked for 90 s.
+    """
     for _ in range(3):
         block(throttle, "n1")
         clock.advance(30)
@@ -216,9 +222,9 @@ def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -
 
 
 @pytest.mark.parametrize("interval", [30, 0])
-def test_a_permit_says_when_to_come_back(clock: Clock, interval: float) -> None:
-    """When a `with throttle.acquire(node) as permit` block ends, `permit.requeue` should be DONE (no requeue) if the
-    eviction succeeded. Otherwise it should be the time until the node may be retried.
+def test_drain_attempt_requests_a_requeue_unless_it_succeeded(clock: Clock, interval: float) -> None:
+    """When an attempt to drain a node fails, `EvictionThrottle` should give the caller a requeue delay that lasts until
+    a retry is allowed. A successful attempt should need no requeue.
     """
     throttle = EvictionThrottle(interval, clock=clock)
     expected = Requeue.after(30 if interval else 1)
@@ -246,9 +252,9 @@ LOSSES = {
 
 
 @pytest.mark.parametrize("lose_entry", LOSSES.values(), ids=LOSSES)
-def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
-    """When an eviction succeeds under `with throttle.acquire(node) as permit`, `permit.requeue` should stay DONE (no
-    requeue) even after the throttle has dropped its entry for the node.
+def test_successful_attempt_needs_no_requeue_after_its_node_is_forgotten(throttle, clock, lose_entry) -> None:
+    """When an attempt to drain a node has succeeded, its result should remain "no requeue", even after
+    `EvictionThrottle` has dropped or replaced its state for that node.
     """
     with take(throttle, "n1") as permit:
         permit.succeeded()
@@ -257,9 +263,10 @@ def test_a_success_outlives_the_key(throttle, clock, lose_entry) -> None:
 
 
 @pytest.mark.parametrize("fails_by", ["a rejection", "an exception"])
-def test_a_failure_outlives_the_key(throttle, fails_by) -> None:
-    """When a `with throttle.acquire(node) as permit` block fails after calling `permit.succeeded()` and
-    `throttle.forget(node)`, the failure should not be lost: `permit.requeue` should be `Requeue.NOW`.
+def test_failed_attempt_is_requeued_after_its_node_is_forgotten(throttle, fails_by) -> None:
+    """When an attempt to drain a node reports success but then fails, it should request a requeue, even if
+    `EvictionThrottle.forget` dropped the node in between. The requeue is immediate, because a forgotten node has no
+    retry delay.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.succeeded()
@@ -292,9 +299,9 @@ async def test_fifty_tasks_get_one_permit(throttle: EvictionThrottle) -> None:
     assert sum(answers) == 1
 
 
-def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a caller of `acquire` never reports an outcome, the throttle should deny other attempts for that node for
-    120 s and no longer.
+def test_unfinished_attempt_blocks_other_attempts_for_120_seconds(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a caller starts an attempt to drain a node and never reports a result, `EvictionThrottle` should deny other
+    attempts on that node for 120 s and no longer.
     """
     take(throttle, "n1")
     clock.advance(119)
@@ -303,9 +310,9 @@ def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None
     take(throttle, "n1")
 
 
-def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
-    """When a caller of `acquire` reports no outcome within 120 s, the throttle should delay the node for one interval,
-    counted from the `acquire` call.
+def test_retry_delay_of_an_abandoned_attempt_counts_from_its_start(clock: Clock) -> None:
+    """When an attempt to drain a node never reports a result, `EvictionThrottle` should count the retry delay from the
+    start of that attempt. With a 300 s delay, 100 s remain after 200 s.
     """
     throttle = EvictionThrottle(300, clock=clock)
     take(throttle, "n1")
@@ -316,8 +323,8 @@ def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
 
 @pytest.mark.parametrize("second", ["succeeded", "refused", "in flight"])
 def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock, second: str) -> None:
-    """When an attempt reports its outcome after it has expired and a newer attempt for the node has begun, the throttle
-    should ignore that outcome.
+    """When an attempt to drain a node times out and a second attempt begins, `EvictionThrottle` should ignore any
+    result that the first attempt reports afterwards.
     """
     late = take(throttle, "n1")
     clock.advance(120)
@@ -338,9 +345,9 @@ def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock
         assert after.retry_in <= before.retry_in
 
 
-def test_late_report_does_not_restore_a_forgotten_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an expired attempt reports a rejection after `forget` has removed its node, the throttle should not add the
-    node again.
+def test_late_rejection_does_not_restore_a_forgotten_node(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an attempt to drain a node times out and the caller removes the node from `EvictionThrottle`, a late
+    rejection from that attempt should not add the node again.
     """
     late = take(throttle, "n1")
     clock.advance(120)
@@ -350,9 +357,9 @@ def test_late_report_does_not_restore_a_forgotten_key(throttle: EvictionThrottle
     assert throttle.snapshot() == []
 
 
-def test_late_rejection_counts_only_for_the_newest_permit(throttle: EvictionThrottle) -> None:
-    """When an attempt reports a success and later a rejection, the throttle should count the rejection only if no newer
-    attempt for that node has begun.
+def test_late_rejection_counts_only_for_the_newest_attempt(throttle: EvictionThrottle) -> None:
+    """When a caller reports a drain attempt as successful and afterwards reports a rejected eviction,
+    `EvictionThrottle` should delay retries only if no newer attempt on that node has begun.
     """
     first = take(throttle, "n1")
     first.succeeded()
@@ -383,9 +390,9 @@ PRUNE_STEPS = ("mark", "list", "acquire", "refuse", "prune")
 
 @pytest.mark.parametrize("order", [o for o in itertools.permutations(PRUNE_STEPS) if o.index("mark") < o.index("list") < o.index("prune") and o.index("acquire") < o.index("refuse")], ids="-".join)  # fmt: skip
 @pytest.mark.parametrize("known", [True, False], ids=["known before", "new"])
-def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[str, ...], known: bool) -> None:
-    """When a new node's eviction is rejected while the caller lists the live nodes for `EvictionThrottle.prune`, that
-    node should keep its retry delay even if the list misses it. A node that really left should be dropped.
+def test_prune_keeps_a_node_that_is_newer_than_the_node_list(clock: Clock, order: tuple[str, ...], known: bool) -> None:
+    """When `EvictionThrottle.prune` drops the retry delays of nodes that are missing from a node list, it should spare
+    a node whose eviction was rejected after the listing began. That node may be newer than the list.
     """
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "left")
@@ -415,8 +422,8 @@ def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[s
 
 
 def test_prune_and_forget_spare_what_is_in_flight(throttle: EvictionThrottle) -> None:
-    """When a node's eviction attempt is in flight, neither `prune` nor `forget` should remove that node from the
-    throttle.
+    """When a node's evictions are in flight, `EvictionThrottle` should keep tracking that node, even if its cleanup
+    methods `prune` and `forget` are asked to remove it.
     """
     permit = take(throttle, "n1")
     throttle.prune([], mark=throttle.mark())
@@ -443,9 +450,9 @@ def test_prune_rejects_a_non_collection(throttle: EvictionThrottle, live: Any) -
 
 
 @pytest.mark.long
-def test_a_million_keys_without_prune_stay_bounded(clock: Clock) -> None:
-    """When `acquire` is called for a million different nodes and the caller never cleans up with `prune`, the throttle
-    should keep only the entries of the last few minutes.
+def test_memory_stays_bounded_for_a_million_nodes_without_cleanup(clock: Clock) -> None:
+    """When a caller starts drain attempts on a million different nodes and never cleans up, `EvictionThrottle` should
+    keep only the nodes of the last few minutes in memory.
     """
     throttle = EvictionThrottle(30, clock=clock)
     for number in range(1_000_000):
@@ -458,8 +465,10 @@ def test_a_million_keys_without_prune_stay_bounded(clock: Clock) -> None:
     assert not throttle.acquire("still works")
 
 
-def test_cleared_keys_drop_out_too(clock: Clock) -> None:
-    """When attempts for 10,000 different nodes all succeed, the throttle should keep fewer than 100 entries."""
+def test_successfully_drained_nodes_are_dropped_from_memory(clock: Clock) -> None:
+    """When evictions succeed on 10,000 different nodes, one node per second, `EvictionThrottle` should keep fewer than
+    100 of those nodes in memory.
+    """
     throttle = EvictionThrottle(30, clock=clock)
     for number in range(10_000):
         with take(throttle, number) as permit:
@@ -469,8 +478,10 @@ def test_cleared_keys_drop_out_too(clock: Clock) -> None:
     assert len(throttle._queue) < 100
 
 
-def test_one_key_asked_for_ever_does_not_grow(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the same node's eviction is rejected 5,000 times, the throttle should still store only one entry for it."""
+def test_repeated_rejections_on_one_node_leak_no_memory(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When evictions on the same node are rejected 5,000 times, `EvictionThrottle` should store only one record for
+    that node.
+    """
     for _ in range(5_000):
         block(throttle, "n1")
         clock.advance(30)
@@ -480,8 +491,10 @@ def test_one_key_asked_for_ever_does_not_grow(throttle: EvictionThrottle, clock:
 
 @pytest.mark.long
 @pytest.mark.parametrize("number", [10_000, 45_000], ids=["ordinary", "right after the dict grew"])
-def test_a_key_takes_at_most_250_bytes(number: int) -> None:
-    """When 10,000 or 45,000 nodes are blocked, the throttle should use at most 250 bytes of memory per node."""
+def test_blocked_node_takes_at_most_250_bytes(number: int) -> None:
+    """When PDBs block evictions on 10,000 or 45,000 nodes, `EvictionThrottle` should use at most 250 bytes per node to
+    track their retry delays.
+    """
     throttle = EvictionThrottle(30)
     keys = [f"node-{index}" for index in range(number)]
     gc.collect()
@@ -529,9 +542,9 @@ def test_acquire_costs_the_same_for_ten_keys_and_for_a_hundred_thousand() -> Non
 
 @pytest.mark.parametrize("pass_seconds", [15, 600])
 @pytest.mark.parametrize("options", [{}, {"max_interval": 5}, {"factor": 2, "max_interval": 5}])
-def test_blocked_for_keeps_counting_between_slow_passes(clock, options, pass_seconds) -> None:
-    """When a node's rejected attempts are several throttle intervals apart, `blocked_for` should still count from the
-    first rejection.
+def test_blocked_duration_keeps_counting_between_infrequent_retries(clock, options, pass_seconds) -> None:
+    """When a node's rejected evictions are retried as rarely as every ten minutes, `EvictionThrottle` should still
+    report the node as blocked since the first rejection.
     """
     throttle = EvictionThrottle(5, clock=clock, **options)
     for _ in range(20):
@@ -541,8 +554,10 @@ def test_blocked_for_keeps_counting_between_slow_passes(clock, options, pass_sec
     assert [entry.blocked_for for entry in throttle.snapshot()] == [19 * pass_seconds] * 2
 
 
-def test_rejected_keys_are_dropped_once_they_are_abandoned(throttle, clock) -> None:
-    """When many nodes are each rejected once and never retried, the throttle should keep only the recent nodes."""
+def test_blocked_nodes_that_are_never_retried_are_dropped_from_memory(throttle, clock) -> None:
+    """When a PDB blocks an eviction on a different node every minute and none is ever retried, `EvictionThrottle`
+    should keep only the recent nodes in memory.
+    """
     for number in range(1000):
         block(throttle, number)
         clock.advance(60)
@@ -566,10 +581,12 @@ def test_wall_clock_jumps_change_nothing(monkeypatch: pytest.MonkeyPatch, clock:
 
 
 @pytest.mark.parametrize("back", [1.0, 3600.0, 1e9])
-def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
+def test_backward_clock_jump_does_not_extend_the_retry_delay(
     throttle: EvictionThrottle, clock: Clock, back: float
 ) -> None:
-    """When the throttle's clock jumps backwards, a blocked node should wait at most the normal 30 s after the jump."""
+    """When the clock jumps backwards after an eviction was rejected, `EvictionThrottle` should still allow a retry
+    within the normal 30 s.
+    """
     block(throttle, "n1")
     clock.advance(-back)
     assert denied(throttle, "n1").retry_in <= 30
@@ -622,16 +639,18 @@ def test_each_rejection_kind_has_its_delay(
 
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
-def test_deleted_pod_does_not_delay_the_key(throttle: EvictionThrottle, kind: RefusalKind) -> None:
-    """When an eviction fails because the pod was already deleted or replaced, the throttle should not delay the node."""
+def test_deleted_pod_causes_no_retry_delay(throttle: EvictionThrottle, kind: RefusalKind) -> None:
+    """When an eviction fails because the pod was already deleted or replaced, `EvictionThrottle` should allow further
+    evictions on that pod's node immediately.
+    """
     block(throttle, "n1", refusal(kind))
     assert throttle.acquire("n1")
 
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
 def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
-    """When a `with throttle.acquire(node)` block reports an already deleted pod, the attempt should stay in flight, and
-    a later rejection in that block should still delay the node.
+    """When an attempt to drain a node finds one pod already deleted, `EvictionThrottle` should treat the attempt as
+    still running. If a PDB then blocks another pod, the normal retry delay should apply.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(kind))
@@ -641,8 +660,8 @@ def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
 
 
 def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
-    """When each attempt reports an already deleted pod and then a PDB's rejection, the node's backoff should still grow
-    (10, 20, 40 s).
+    """When every attempt to drain a node finds one pod already deleted and another blocked by a PDB, exponential
+    backoff between attempts should keep growing: 10, 20, 40 s.
     """
     throttle = EvictionThrottle(10, factor=2, clock=clock)
     for delay in (10, 20, 40):
@@ -654,8 +673,8 @@ def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
 
 
 def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
-    """When an eviction attempt finds only pods that are already deleted, the throttle should count it as a success and
-    not delay the node. This holds whether or not the result of `acquire` is used in a `with` block.
+    """When an attempt to drain a node finds only pods that are already deleted, `EvictionThrottle` should count it as a
+    success, with no requeue and no retry delay.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -666,9 +685,9 @@ def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
     assert (permit.requeue, throttle.peek("n1")) == (Requeue.DONE, None)
 
 
-def test_exception_after_a_deleted_pod_delays_the_key(throttle) -> None:
-    """When a `with throttle.acquire(node)` block raises after reporting an already deleted pod, the throttle should
-    delay the node for one interval.
+def test_exception_after_a_deleted_pod_delays_the_retry(throttle) -> None:
+    """When an attempt to drain a node finds a pod already deleted and then raises, `EvictionThrottle` should delay the
+    retry by 30 s. The deleted pod alone would count as a success, but the exception fails the attempt.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -690,8 +709,8 @@ def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThrottle, order: int) -> None:
-    """When one pod of a node matches two PDBs (retried after 300 s) and another is blocked by a single PDB (retried
-    after 30 s), the throttle should delay the node for only 30 s.
+    """When one eviction on a node fails permanently and another temporarily, `EvictionThrottle` should allow a retry
+    after the shorter delay of the temporary failure. Here, one pod matches two PDBs, and a single PDB blocks the other.
     """
     with take(throttle, "n1") as permit:
         for kind in [RefusalKind.SEVERAL_BUDGETS, RefusalKind.BUDGET][::order]:
@@ -713,8 +732,8 @@ def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
 
 
 def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
-    """When a throttle has `factor=3` and `max_interval=50`, repeated rejections should give delays of 10, 30, 50 and 50
-    s. Jitter should be added on top, even above the maximum.
+    """When evictions keep being rejected, a retry delay of 10 s with `factor=3` and `max_interval=50` should grow to 30
+    s and then stay at 50 s. Jitter should be added on top, even above the maximum.
     """
     throttle = EvictionThrottle(10, factor=3, max_interval=50, jitter=0.5, clock=clock, rng=lambda: 1.0)
     waits = []
@@ -758,11 +777,9 @@ def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> 
     assert throttle.acquire("n2")
 
 
-def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
-    throttle: EvictionThrottle, clock: Clock
-) -> None:
-    """When an overloaded API server keeps rejecting evictions without Retry-After, the throttle should pause all nodes
-    for 1 s, doubling up to 30 s. A successful eviction should reset that backoff.
+def test_overload_without_retry_after_backs_off_from_1_to_30_seconds(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an overloaded API server keeps rejecting evictions without Retry-After, `EvictionThrottle` should pause
+    evictions on all nodes for 1 s, doubling up to 30 s. A successful eviction should reset that backoff.
     """
     waits = []
     for number in range(7):
@@ -779,8 +796,8 @@ def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
 
 
 def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an overloaded API server rejects twenty concurrent evictions, the throttle should pause for the initial 1 s
-    instead of doubling its backoff for each of them.
+    """When an overloaded API server rejects twenty concurrent evictions, `EvictionThrottle` should back off for 1 s, as
+    for a single rejection, instead of doubling the delay for each.
     """
     permits = [take(throttle, number) for number in range(20)]
     for permit in permits:
@@ -788,9 +805,9 @@ def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, cl
     assert denied(throttle, "other").retry_in == 1
 
 
-def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an API server overload pauses a node that a PDB already blocks, the throttle should still report the PDB's
-    rejection, so that status conditions do not flap.
+def test_pdb_rejection_is_still_reported_during_an_overload(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a PDB blocks a node's drain and the API server then becomes overloaded, `EvictionThrottle` should keep
+    reporting the PDB's rejection for that node, so that status conditions do not flap.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -799,9 +816,9 @@ def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThro
     assert (answer.reason, answer.retry_in, answer.refusal) == ("overload", 20, BLOCKED)
 
 
-def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle, clock) -> None:
-    """When the pause for an API server overload outlasts a node's own retry delay, the throttle should still report
-    that node's last rejection and how long it has been blocked.
+def test_pdb_rejection_is_still_reported_if_an_overload_postpones_the_retry(throttle, clock) -> None:
+    """When an API server overload postpones the retry of an eviction that a PDB rejected, `EvictionThrottle` should
+    still report the PDB's rejection and how long the node has been blocked.
     """
     block(throttle, "n1")
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 60))
@@ -809,9 +826,9 @@ def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle
     assert denied(throttle, "n1") == Denied("n1", "overload", 20, BLOCKED, 40)
 
 
-def test_a_success_from_before_an_overload_keeps_its_backoff(throttle, clock) -> None:
-    """When an eviction that was sent before the API server became overloaded succeeds, the throttle should not take
-    that as a recovery. The next overload response should still double the pause to 2 s.
+def test_eviction_sent_before_an_overload_does_not_reset_the_backoff(throttle, clock) -> None:
+    """When the API server reports an overload and an eviction sent earlier then succeeds, `EvictionThrottle` should not
+    take that as a recovery. Another overload response should still double the backoff from 1 s to 2 s.
     """
     earlier = take(throttle, "n1")
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED))
@@ -822,9 +839,9 @@ def test_a_success_from_before_an_overload_keeps_its_backoff(throttle, clock) ->
 
 
 @pytest.mark.parametrize(("kind", "pause"), [(RefusalKind.BUDGET, 1), (RefusalKind.TRANSIENT, 2)])
-def test_only_a_normal_response_resets_the_overload_backoff(throttle, clock, kind, pause) -> None:
-    """When a PDB rejects an eviction after an API server overload, the throttle should reset its overload backoff,
-    because the server is working again. A transient error should not reset it.
+def test_overload_backoff_is_reset_by_pdb_rejection_not_by_transient_error(throttle, clock, kind, pause) -> None:
+    """When evictions are backing off from an overloaded API server, a rejection by a PDB should reset that backoff,
+    because it shows that the server works again. A transient error should not reset it.
     """
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED))
     clock.advance(1)
@@ -848,8 +865,8 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 
 
 def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `EvictionThrottle.release` ends a node's retry delay early, the next attempt should still wait until 1 s
-    (the default `min_gap`) after the rejection.
+    """When an eviction is rejected and the caller immediately requests an early retry with `EvictionThrottle.release`,
+    the retry should still wait for 1 s, the default `min_gap`.
     """
     block(throttle, "n1")
     throttle.release("n1")
@@ -858,9 +875,9 @@ def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottl
     assert throttle.acquire("n1")
 
 
-def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When `release(node, min_gap=60)` asks for a retry 60 s after the rejection but the node's delay is only 30 s, the
-    throttle should keep the shorter delay.
+def test_release_never_lengthens_the_retry_delay(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a rejected eviction has a retry delay of 30 s, `EvictionThrottle.release(node, min_gap=60)` should not
+    extend it to 60 s. That method only ever brings a retry forward.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -900,9 +917,9 @@ def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle
         ([refusal(RefusalKind.FORBIDDEN, 20), BLOCKED], 1),  # The temporary rejection replaces the permanent one.
     ],
 )
-def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, expected) -> None:
-    """When a node's evictions were rejected with a Retry-After of, for example, 20 s and 5 s, `release` (which ends a
-    retry delay early) should still make the node wait 20 s.
+def test_early_retry_still_waits_for_retry_after(throttle, rejections, expected) -> None:
+    """When an eviction is rejected with `Retry-After: 20`, its retry should wait 20 s, even if the caller requests an
+    early retry with `EvictionThrottle.release`.
     """
     for key, ordered in enumerate(itertools.permutations(rejections)):
         with take(throttle, key) as permit:
@@ -915,8 +932,10 @@ def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, 
 # ---------------------------------------------------------------- off, and bad input
 
 
-def test_interval_zero_is_off(clock: Clock) -> None:
-    """When the interval is 0, the throttle should allow every attempt and store nothing."""
+def test_zero_retry_interval_disables_throttling(clock: Clock) -> None:
+    """When `EvictionThrottle` is created with a retry interval of 0, it should allow rejected evictions to be retried
+    immediately, and list no node as waiting.
+    """
     throttle = EvictionThrottle(0, clock=clock)
     for _ in range(3):
         block(throttle, "n1")
@@ -936,7 +955,9 @@ def test_invalid_numbers_are_rejected_by_name(name: str, value: Any) -> None:
 
 
 def test_default_interval_is_30_seconds() -> None:
-    """When no interval is given, it should use 30 s, because a default of zero would cause hot loops."""
+    """When `EvictionThrottle` is created without arguments, it should delay the retry of a rejected eviction by 30 s,
+    because a default of zero would cause hot loops.
+    """
     throttle = EvictionThrottle()
     block(throttle, "n1")
     assert 29 < denied(throttle, "n1").retry_in <= 30
@@ -958,17 +979,17 @@ def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
 
 
 def test_the_snapshot_is_sorted(throttle: EvictionThrottle) -> None:
-    """When throttled nodes are identified by a mix of strings, tuples and numbers, `snapshot` should sort them by their
-    string form.
+    """When `EvictionThrottle.snapshot` lists the nodes that are waiting to retry an eviction, it should sort them by
+    `str()` of their identifiers, which may mix strings, tuples and numbers.
     """
     for key in ["n3", ("n1", "uid"), "n2", 7]:
         block(throttle, key)
     assert [str(entry.key) for entry in throttle.snapshot()] == sorted(["n3", "('n1', 'uid')", "n2", "7"])
 
 
-def test_with_on_a_denied_explains_the_missing_check(throttle) -> None:
-    """When `with throttle.acquire(node):` is used for a node that must still wait, it should raise a TypeError that
-    tells the caller to check the result with `if` first.
+def test_with_statement_on_a_denied_attempt_raises_type_error(throttle) -> None:
+    """When `EvictionThrottle.acquire` denies permission to retry an eviction, using its result in a `with` statement
+    should raise a TypeError that says to check the result with `if` first.
     """
     block(throttle, "n1")
     with pytest.raises(TypeError, match=r"'n1' has to wait.*`if permit:`"), throttle.acquire("n1"):

@@ -200,9 +200,9 @@ class Hammer:
 
 
 @pytest.mark.long
-def test_eight_threads_keep_every_invariant() -> None:
-    """When eight threads use one throttle concurrently, no node should have two attempts in flight, and no rejected
-    node should be retried before its delay has passed. Set EVICTION_HAMMER_SECONDS for a longer run.
+def test_eight_threads_cause_no_concurrent_attempts_or_early_retries() -> None:
+    """When eight threads share one `EvictionThrottle`, it should never allow two concurrent drain attempts on one node,
+    or a premature retry of a rejected eviction. Set EVICTION_HAMMER_SECONDS for a longer run.
     """
     hammer = Hammer()
     threads = [threading.Thread(target=hammer.work, args=(seed,), name=f"t{seed}") for seed in range(8)]
@@ -239,9 +239,9 @@ def test_stress_test_detects_a_broken_throttle() -> None:
 
 
 @pytest.mark.parametrize("kind", list(RefusalKind))
-def test_every_blocking_kind_delays_the_key(kind: RefusalKind) -> None:
-    """When an eviction fails for any reason except that the pod was already deleted or replaced, the throttle should
-    delay the node's next attempt.
+def test_every_rejection_delays_the_retry_unless_the_pod_is_gone(kind: RefusalKind) -> None:
+    """When an eviction fails, `EvictionThrottle` should delay further evictions on that node, unless the pod was
+    already deleted or replaced.
     """
     clock = Clock()
     throttle = EvictionThrottle(30, clock=clock)

@@ -176,9 +176,10 @@ OTHERS_PROBE = Scenario(
 @given(SCENARIOS)
 @example(WATCH_DIES_AFTER_UPDATE)
 @example(OTHERS_PROBE)
-def test_no_wake_up_is_lost(scene: Scenario) -> None:
-    """When drains meet errors, latency and a dead PDB watch, it should notice each deadline on time, send nothing after
-    it, and evict each allowed pod within one interval, plus the time for passes and errors.
+def test_drains_evict_and_time_out_on_time_despite_random_faults(scene: Scenario) -> None:
+    """When an operator drains nodes despite random errors, latency and a dead PDB watch, it should evict each pod
+    within a bounded time once its PDB allows that. If a drain times out, the operator should notice promptly and stop
+    evicting from that node.
     """
 
     async def drain() -> Operator:

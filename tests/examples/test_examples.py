@@ -176,8 +176,8 @@ def collector() -> ModuleType:
 async def test_collector_removes_orphans_only_if_all_owners_are_valid(
     server: FakeApiServer, collector: ModuleType, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When any NodePool is invalid and therefore quarantined, the example garbage collector should remove no cloud
-    machine. Once all are valid, it should remove exactly the machines whose NodePool no longer exists.
+    """When any NodePool fails validation, the example garbage collector should delete nothing. Once all are valid, it
+    should do its normal job: delete exactly the cloud machines whose owning NodePool no longer exists.
     """
     caplog.set_level(logging.WARNING, "collector")
     owned, unreadable = pool(server, "pool-a"), pool(server, "bad", "1")
@@ -203,7 +203,7 @@ async def test_collector_removes_orphans_only_if_all_owners_are_valid(
     assert [machine.id for machine in cloud.left] == ["m-owned", "m-bad"]
 
 
-async def test_collector_removes_nothing_if_an_owner_has_no_key(server: FakeApiServer, collector: ModuleType) -> None:
+async def test_collector_removes_nothing_if_an_owner_has_no_name(server: FakeApiServer, collector: ModuleType) -> None:
     """When a listed NodePool has no name, the example garbage collector should remove no cloud machine, because that
     NodePool could own any of them.
     """
@@ -219,8 +219,8 @@ async def test_collector_removes_nothing_if_an_owner_has_no_key(server: FakeApiS
 
 
 async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeApiServer, collector: ModuleType) -> None:
-    """When a cloud machine's NodePool is not yet in the cache, the example garbage collector should check with the API
-    server and keep the machine.
+    """When a NodePool exists on the API server but is missing from the cache, the garbage collector in `docs/examples`
+    should keep the cloud machine that this NodePool owns. It checks with the server before deleting an apparent orphan.
     """
     async with server.api_client() as api, InformerFactory(api) as factory:
         pools = factory.informer(NODEPOOLS)
@@ -281,9 +281,9 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
 
 
 async def test_maintenance_paces_each_node_separately() -> None:
-    """When one reconcile function handles all nodes, the example maintenance operator should still treat each
-    separately: drain an unblocked node, retry a blocked node every 30 s, time out a third, and skip a node whose
-    Maintenance is invalid.
+    """When the example maintenance operator drains several nodes in one reconcile every 2 s, each node should keep its
+    own schedule. For example, a node blocked by a PDB is retried only every 30 s, while another reaches its 11 s drain
+    timeout on time.
     """
     program = example("maintenance")
 

@@ -330,7 +330,9 @@ def test_cache_recovers_from_arbitrary_responses(setting: Setting, played: list[
 @given(settings_of(st.sampled_from([60.0, 400.0])), acts(st.one_of(WATCHES, st.just(faults.DropEvents()))))
 @settings(thorough, max_examples=EXAMPLES or 5)
 def test_periodic_relist_repairs_lost_events(setting: Setting, played: list[Act]) -> None:
-    """When the server also loses events, `relist_period` should bring the cache up to date again."""
+    """When a randomly misbehaving API server silently drops watch events, an informer with a `relist_period` should
+    bring its cache up to date after the server recovers.
+    """
     run(survive(setting, played, honest=False))
 
 

@@ -283,7 +283,7 @@ async def test_printed_script_replays_the_same_schedule() -> None:
     assert len(times[0]) > 5
 
 
-def test_schedules_can_draw_every_step() -> None:
+def test_every_fault_test_action_has_a_hypothesis_strategy() -> None:
     """When `Play`, the driver of the randomized fault tests, has an action method such as `put` or `wait`, a Hypothesis
     strategy should generate it, so that no action goes untested.
     """

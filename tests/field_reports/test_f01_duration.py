@@ -20,7 +20,7 @@ def bare(name: str, rv: str, timeout: object) -> dict[str, Any]:
     return {"metadata": meta, "spec": {"drainTimeout": timeout}}
 
 
-async def test_f01_invalid_duration_quarantines_only_its_object(world: World) -> None:
+async def test_invalid_duration_quarantines_only_its_object(world: World) -> None:
     """When one listed object has the duration "1", which lacks a unit, the informer should quarantine that object (keep
     it out of the cache) until it is repaired, and cache the others as usual.
     """
@@ -60,7 +60,7 @@ async def test_f01_invalid_duration_quarantines_only_its_object(world: World) ->
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100"]
 
 
-async def test_f01_fix_command_repairs_the_object(world: World) -> None:
+async def test_fix_command_repairs_the_object(world: World) -> None:
     """When the `kubectl patch` that `fix_commands` suggests for an invalid duration is applied with "1h", the informer
     should deliver the repaired object to its handlers.
     """
@@ -81,8 +81,10 @@ GOOD = ["0", "300ms", "-1.5h", "+5s", "1h30m", ".5s", "5.s", "1\u00b5s", "1\u03b
 BAD = ["", "1", "1d", "1 h", "h", ".s", "1e3s", "\uff11m", 1, True, []]
 
 
-async def test_f01_duration_check_accepts_what_go_accepts(world: World) -> None:
-    """When objects have various durations, exactly those that Go cannot parse should be quarantined."""
+async def test_duration_check_accepts_what_go_accepts(world: World) -> None:
+    """When the informer validates a duration field, it should cache objects with values that Go can parse, such as
+    "1h30m". Objects with other values, such as "1" or "1d", should be quarantined as invalid.
+    """
     good = [widget_json(f"good-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(GOOD)]
     bad = [widget_json(f"bad-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(BAD)]
     world.on_list(list_json("9", [*good, *bad]))
@@ -95,13 +97,13 @@ async def test_f01_duration_check_accepts_what_go_accepts(world: World) -> None:
 
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_f01_valid_duration_is_accepted(value: str) -> None:
+def test_valid_duration_is_accepted(value: str) -> None:
     """When Go can parse a value as a duration, `checks.duration` should accept it."""
     assert checks.duration("x").rule(to_bytes(value)) is None
 
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)
-def test_f01_invalid_duration_is_rejected(value: object) -> None:
+def test_invalid_duration_is_rejected(value: object) -> None:
     """When a value would fail to decode as a `metav1.Duration` in a Go controller, `checks.duration` should reject it
     too.
     """

@@ -32,8 +32,10 @@ def tracing() -> Iterator[None]:
 
 
 @pytest.mark.long
-async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> None:
-    """When the watch reconnects 200 times while objects are quarantined, it should neither relist nor leak memory."""
+async def test_reconnects_cause_no_relist_or_memory_growth(world: World) -> None:
+    """When some objects fail validation and the watch reconnects 200 times, the informer should neither relist nor leak
+    memory.
+    """
     good = [widget_json(f"good-{i}", "1", spec={"drainTimeout": "24h"}) for i in range(GOOD)]
     bad = [widget_json(f"bad-{i}", "1", spec={"drainTimeout": "1d", "tier": "x" * 2000}) for i in range(BAD)]
     world.on_list(list_json("100", [*good, *bad]))
@@ -87,7 +89,7 @@ async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> 
     assert late <= 1.02 * early
 
 
-async def test_f02_huge_invalid_value_is_truncated(world: World) -> None:
+async def test_huge_invalid_value_is_truncated(world: World) -> None:
     """When an invalid field value is 100,000 characters long, it should be truncated both in the validation result and
     in the log.
     """

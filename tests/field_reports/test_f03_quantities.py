@@ -23,8 +23,10 @@ SPECS: dict[str, dict[str, Any]] = {
 }
 
 
-async def test_f03_only_objects_with_invalid_quantities_are_quarantined(world: World) -> None:
-    """When some objects have invalid quantities, only those should be quarantined, with every invalid field named."""
+async def test_only_objects_with_invalid_quantities_are_quarantined(world: World) -> None:
+    """When some listed objects have invalid resource quantities, the informer should keep only those objects out of its
+    cache, and record the path of each invalid field.
+    """
     world.on_list(list_json("9", [widget_json(name, "1", spec=spec) for name, spec in SPECS.items()]))
     async with world.follow() as follower:
         assert follower.store == ["q4", "q6"]
@@ -45,7 +47,7 @@ async def test_f03_only_objects_with_invalid_quantities_are_quarantined(world: W
         assert "spec.limits.cpu" in q8.getMessage()
 
 
-async def test_f03_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> None:
+async def test_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> None:
     """When one entry of `spec.limits` is an invalid quantity, the `kubectl patch` that `fix_commands` suggests should
     change only that entry.
     """
@@ -69,12 +71,14 @@ BAD = ["", "1gi", "1K", "1 Gi", "1.2.3", "0x10", "1Mib", True, [], {}]
 
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_f03_valid_quantity_is_accepted(value: object) -> None:
+def test_valid_quantity_is_accepted(value: object) -> None:
     """When a value is a valid Kubernetes resource quantity, `checks.quantity` should accept it."""
     assert checks.quantity("x").rule(to_bytes(value)) is None
 
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)
-def test_f03_invalid_quantity_is_rejected(value: object) -> None:
-    """When a value is not a valid quantity, the check should reject it."""
+def test_invalid_quantity_is_rejected(value: object) -> None:
+    """When a value is not a valid Kubernetes resource quantity, such as "1gi" or "1.2.3", `checks.quantity` should
+    reject it.
+    """
     assert checks.quantity("x").rule(to_bytes(value))

@@ -33,9 +33,9 @@ def body() -> bytes:
     return to_bytes(list_json("50", ["items"])).replace(b'"items"]', b",".join(items) + b"]")
 
 
-async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:
-    """When a field has the wrong type or is out of range, such as a `spec.count` of "3" or -5, the informer should
-    quarantine only that object, and record the field's path and value.
+async def test_wrong_type_quarantines_only_its_object(world: World) -> None:
+    """When an object's field has the wrong type or is out of range, such as a count of "3" or -5, the informer should
+    keep only that object out of its cache. It should record the field's path and value.
     """
     world.on_list(body())
     async with world.follow() as follower:
@@ -67,7 +67,7 @@ async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:
         assert "spec.groups[1].tenant is 0" in record.getMessage()
 
 
-async def test_f04_fix_inside_a_list_is_a_json_patch(world: World) -> None:
+async def test_fix_inside_a_list_is_a_json_patch(world: World) -> None:
     """When the invalid field is inside a list, such as `spec.groups[1].tenant`, the suggested `kubectl patch` should be
     a JSON patch that changes only that field.
     """
@@ -86,9 +86,9 @@ async def test_f04_fix_inside_a_list_is_a_json_patch(world: World) -> None:
 
 
 @pytest.mark.parametrize("index", [1, 2, 4, 5, 7, 8, 9])
-async def test_f04_fix_command_is_valid_json_for_any_number(world: World, index: int) -> None:
-    """When an invalid value is an extreme number such as 1e400, both the reported value and the payload of the
-    suggested `kubectl patch` should be valid JSON.
+async def test_fix_command_is_valid_json_for_any_number(world: World, index: int) -> None:
+    """When an object is invalid because of a number such as 1e400, the informer should suggest a `kubectl patch` whose
+    payload is valid JSON. It should also report the offending value as valid JSON.
     """
     world.on_list(body())
     async with world.follow() as follower:
@@ -99,7 +99,7 @@ async def test_f04_fix_command_is_valid_json_for_any_number(world: World, index:
         json.loads(problem.value)
 
 
-async def test_f04_nan_gets_no_command_and_the_log_says_why(world: World) -> None:
+async def test_no_kubectl_patch_is_suggested_for_an_object_containing_nan(world: World) -> None:
     """When an object contains NaN, which is not valid JSON, `fix_commands` should suggest no `kubectl patch`, and the
     error log should say "no fix command".
     """

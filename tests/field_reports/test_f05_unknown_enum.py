@@ -11,7 +11,7 @@ from .world import SILENT, World, list_json, watch_line, widget_json
 REMIND_EVERY = 300.0
 
 
-async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world: World) -> None:
+async def test_often_edited_invalid_object_is_logged_once_and_causes_no_relist(world: World) -> None:
     """When an object with an unknown enum value is edited sixty times and then deleted, the informer should log only
     one error, and never relist.
     """
@@ -50,8 +50,10 @@ async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world
         assert len(world.log.errors()) == 1
 
 
-async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> None:
-    """When the last event of a watch has an invalid object, the next watch should resume from its version."""
+async def test_watch_resumes_after_an_invalid_last_event(world: World) -> None:
+    """When the last event of a watch contains an invalid object, the informer should start the next watch from that
+    object's resourceVersion.
+    """
     world.on_list(list_json("200", []))
     world.on_watch(
         [Wait(1), watch_line("ADDED", widget_json("new", "201", "u2", {"mode": "Adaptive"})), Wait(1)], SILENT
@@ -62,7 +64,7 @@ async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> No
         assert follower.entry("new").times_seen == 1
 
 
-async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
+async def test_invalid_object_is_logged_periodically_not_on_every_edit(world: World) -> None:
     """When an invalid object is edited every 10 s, the informer should repeat its error log line only periodically, not
     for every edit.
     """
@@ -78,9 +80,9 @@ async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
         assert len(world.log.errors("spec.mode")) == 4
 
 
-async def test_f05_terminating_invalid_object_is_reported_again(world: World) -> None:
-    """When an object that is quarantined as invalid gets a deletionTimestamp, the informer should at once log it again
-    and call `on_quarantined` again.
+async def test_terminating_invalid_object_is_reported_again(world: World) -> None:
+    """When the informer has reported an object as invalid and the object then gets a deletionTimestamp, the informer
+    should immediately log it and notify handlers a second time. This lets a controller run its finalizer.
     """
     world.on_list(
         list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])])

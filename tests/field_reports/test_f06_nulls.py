@@ -10,7 +10,7 @@ from .world import SILENT, World, list_json, status_json, watch_line, widget_jso
 
 
 @pytest.mark.parametrize("absent", [False, True], ids=["items is null", "no items"])
-async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bool) -> None:
+async def test_list_without_items_syncs_an_empty_cache(world: World, absent: bool) -> None:
     """When a LIST response has null or no `items`, the informer should sync with an empty cache."""
     body = {"kind": "WidgetList", "apiVersion": "example.test/v1", "metadata": {"resourceVersion": "7"}}
     world.on_list(body if absent else body | {"items": None})
@@ -23,7 +23,7 @@ async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bo
         assert not world.log.at(30)
 
 
-async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> None:
+async def test_list_with_null_items_and_an_unusual_kind_syncs_an_empty_cache(world: World) -> None:
     """When a LIST response has `items: null` and a kind such as "Widgets" instead of "WidgetList", the informer should
     still treat it as an empty list.
     """
@@ -35,7 +35,7 @@ async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> No
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=7"]
 
 
-async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> None:
+async def test_non_list_response_does_not_empty_the_cache(world: World) -> None:
     """When the response to a relist is a Widget instead of a WidgetList, the informer should keep its cache, log a
     warning and retry.
     """
@@ -51,7 +51,7 @@ async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> N
         assert world.log.at(30, "expected a list, got a Widget")
 
 
-async def test_f06_null_is_valid_as_a_field_but_not_as_a_list_item(world: World) -> None:
+async def test_null_is_valid_as_a_field_but_not_as_a_list_item(world: World) -> None:
     """When listed objects contain nulls, the informer should accept `ports: null`, but quarantine an object with
     `ports: [80, null]`. A LIST item that is null or has no name should be logged and skipped.
     """

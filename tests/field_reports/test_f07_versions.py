@@ -10,7 +10,7 @@ from informer.testing.faults import Wait
 from .world import SILENT, World, list_json, watch_line, widget_json
 
 
-async def test_f07_object_that_becomes_invalid_is_not_served_stale(world: World) -> None:
+async def test_object_that_becomes_invalid_is_not_served_stale(world: World) -> None:
     """When a cached object becomes invalid, reading it should raise QuarantinedError until it is repaired."""
     world.on_list(list_json("999998", [widget_json("x", "999990", spec={"tier": "v1"})]))
     world.on_watch(
@@ -46,8 +46,10 @@ async def test_f07_object_that_becomes_invalid_is_not_served_stale(world: World)
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=999998", "WATCH rv=abc-7"]
 
 
-async def test_f07_events_are_applied_without_comparing_versions(world: World) -> None:
-    """When resource versions decrease or are not numbers, every event should still be applied in order."""
+async def test_events_are_applied_without_comparing_versions(world: World) -> None:
+    """When the resource versions of watch events decrease or are not numbers, the informer should still deliver every
+    event to its handlers in the order received.
+    """
     world.on_list(list_json("1000000", [widget_json("x", "1000000", spec={"tier": "v1"})]))
     world.on_watch(
         [

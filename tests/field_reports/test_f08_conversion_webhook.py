@@ -32,7 +32,7 @@ REFUSAL = faults.Answer(
 )
 
 
-async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(world: World) -> None:
+async def test_cache_is_kept_during_a_conversion_webhook_outage(world: World) -> None:
     """When a conversion webhook makes LIST fail, the informer should keep its cache, report the error and back off."""
     world.on_list(
         list_json("300", [widget_json("a", "1")]),
@@ -91,7 +91,7 @@ async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(worl
     }
 
 
-async def test_f08_sync_error_names_the_failing_resource_and_cause(world: World) -> None:
+async def test_sync_error_names_the_failing_resource_and_cause(world: World) -> None:
     """When one informer of a factory cannot list, `wait_for_sync` should name only that resource and its error."""
     world.on_list(REFUSAL, times=None)
     async with world.server.api_client() as api, InformerFactory(api) as factory:
@@ -105,8 +105,8 @@ async def test_f08_sync_error_names_the_failing_resource_and_cause(world: World)
         assert 20 <= world.now < 21
 
 
-async def test_f08_backoff_is_capped(world: World) -> None:
-    """When LIST keeps failing, the backoff should level off between 30 and 60 seconds."""
+async def test_backoff_is_capped(world: World) -> None:
+    """When LIST keeps failing, the informer's delay between retries should level off between 30 and 60 seconds."""
     world.on_list(REFUSAL, times=None)
     async with world.follow(sync=False):
         await world.until(1800)

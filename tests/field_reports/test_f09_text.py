@@ -17,9 +17,9 @@ NAMELESS = (
 )
 
 
-async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: World) -> None:
-    """When watch events contain characters split across chunks, Unicode line separators or invalid UTF-8, the informer
-    should quarantine only the object with invalid UTF-8, and decode the others unchanged.
+async def test_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: World) -> None:
+    """When watch events contain Unicode line separators or characters split across chunks, the informer should decode
+    them unchanged. Only an object with invalid UTF-8 should be kept out of the cache and reported as invalid.
     """
     first = watch_line("ADDED", widget_json("u", "11", "u1", {"tier": WORDS}))
     second = watch_line("ADDED", widget_json("v", "12", "u1b", {"tier": BREAKS}))
@@ -55,7 +55,7 @@ async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: W
         assert follower.informer.health.state == "live"
 
 
-async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
+async def test_event_sent_byte_by_byte_is_decoded(world: World) -> None:
     """When each byte of an event arrives separately, its multi-byte characters should be decoded correctly."""
     line = watch_line("ADDED", widget_json("u", "11", "u1", {"tier": WORDS}))
     steps = [step for i in range(len(line)) for step in (line[i : i + 1], Wait(0.01))]
@@ -67,7 +67,7 @@ async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
         assert len(world.server.requests) == 2
 
 
-async def test_f09_undecodable_name_is_reported_as_unidentifiable(world: World) -> None:
+async def test_undecodable_name_is_reported_as_unidentifiable(world: World) -> None:
     """When the object's name in a watch event is invalid UTF-8, the informer should log an "unidentifiable event", skip
     it, and process the next event.
     """
@@ -82,8 +82,10 @@ async def test_f09_undecodable_name_is_reported_as_unidentifiable(world: World) 
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10", "WATCH rv=16"]
 
 
-async def test_f09_invalid_utf8_in_a_list_quarantines_only_its_item(world: World) -> None:
-    """When one item of a list has invalid UTF-8, only that item should be quarantined."""
+async def test_invalid_utf8_in_a_list_quarantines_only_its_item(world: World) -> None:
+    """When one of two objects in a LIST response contains malformed UTF-8, the informer should quarantine that object
+    as invalid and cache the other.
+    """
     item = BINARY.removeprefix(b'{"type":"ADDED","object":').removesuffix(b"}\n")
     body = (
         b'{"kind":"WidgetList","apiVersion":"example.test/v1","metadata":{"resourceVersion":"9"},"items":['
@@ -98,8 +100,10 @@ async def test_f09_invalid_utf8_in_a_list_quarantines_only_its_item(world: World
         assert list(follower.quarantine) == ["team-a/bin"]
 
 
-async def test_f09_invalid_utf8_is_quarantined_without_a_decoder(world: World) -> None:
-    """When the informer has no decoder, an object with invalid UTF-8 should still be quarantined."""
+async def test_invalid_utf8_is_quarantined_without_a_decoder(world: World) -> None:
+    """When a watched object contains malformed UTF-8, the informer should report it as invalid and keep it out of the
+    cache, even if the caller supplied no `decode` function to parse objects.
+    """
     world.on_list(list_json("10", []))
     world.on_watch([BINARY, End.STALL])
     async with world.follow(decode=None) as follower:

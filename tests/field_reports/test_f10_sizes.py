@@ -23,8 +23,10 @@ def pieces(line: bytes, size: int = 16 * KIB) -> list[bytes]:
     return [line[i : i + size] for i in range(0, len(line), size)]
 
 
-async def test_f10_events_of_several_megabytes_are_read(world: World) -> None:
-    """When events are up to 3 MiB long, they should be processed normally, and log records should stay small."""
+async def test_events_of_several_megabytes_are_read(world: World) -> None:
+    """When watch events are up to 3 MiB long, the informer should cache their objects without reconnecting. If such a
+    large object is invalid, the error logged for it should stay under 4 KiB.
+    """
     lines = [blob(f"w{i}", str(11 + i), size) for i, size in enumerate(SIZES)]
     lines.append(blob("bad", "16", 2 * MIB, drainTimeout="1"))
     world.on_list(list_json("10", []))
@@ -39,7 +41,7 @@ async def test_f10_events_of_several_megabytes_are_read(world: World) -> None:
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10"]
 
 
-async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> None:
+async def test_line_without_end_is_dropped_at_the_limit(world: World) -> None:
     """When the server sends an endless watch event, the informer should stop reading at `max_object_bytes`, log a
     warning and relist.
     """
@@ -80,8 +82,10 @@ async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> N
     assert world.times("list")[1] - world.times("watch")[0] >= 0.8
 
 
-async def test_f10_oversized_events_relist_with_backoff(world: World) -> None:
-    """When every watch sends an event above `max_object_bytes`, the relists should back off."""
+async def test_oversized_events_relist_with_backoff(world: World) -> None:
+    """When every watch delivers an event larger than `max_object_bytes`, the informer should back off instead of
+    relisting in a hot loop.
+    """
     world.on_list(list_json("10", []), times=None)
     world.on_watch(pieces(blob("w", "11", 2 * MIB)), times=None)
     async with world.follow(max_object_bytes=1 * MIB):
@@ -89,14 +93,16 @@ async def test_f10_oversized_events_relist_with_backoff(world: World) -> None:
         assert len(world.times("list")) <= 16
 
 
-def test_f10_default_size_limit_is_32_mib() -> None:
-    """When `max_object_bytes` is not given, it should be 32 MiB."""
+def test_default_size_limit_is_32_mib() -> None:
+    """When `ApiListerWatcher` is created without `max_object_bytes`, its size limit for one object should default to 32
+    MiB.
+    """
     default = inspect.signature(ApiListerWatcher).parameters["max_object_bytes"].default
     assert default == 32 * MIB
     assert default > 3 * MIB
 
 
-async def test_f10_reading_is_linear() -> None:
+async def test_large_watch_event_is_read_in_linear_time() -> None:
     """When a 12 MiB watch event arrives in 1 KiB chunks, the line splitter `Lines` should search only each new chunk
     for the newline, so that reading takes linear time.
     """
@@ -119,7 +125,7 @@ async def test_f10_reading_is_linear() -> None:
     assert found == [line[:-1]]
 
 
-async def test_f10_slowly_arriving_event_causes_no_relist(world: World) -> None:
+async def test_slowly_arriving_event_causes_no_relist(world: World) -> None:
     """When an event arrives in pieces 20 seconds apart, it should be applied without a relist."""
     line = blob("w", "11", 64 * KIB)
     world.on_list(list_json("10", []))

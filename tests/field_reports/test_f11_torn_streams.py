@@ -44,7 +44,7 @@ LINES = [line + b"\n" for line in BUSY.split(b"\n")]
         ),
     ],
 )
-async def test_f11_error_response_of_any_format_is_one_failure(
+async def test_error_response_of_any_format_is_one_failure(
     world: World, answer: Fault, error: str, pause: float
 ) -> None:
     """When a WATCH response contains a Status or an HTML page instead of events, the informer should count one failure,
@@ -71,7 +71,9 @@ async def test_f11_error_response_of_any_format_is_one_failure(
     ("answer", "status", "reason"),
     [(FORBIDDEN, 403, "Forbidden"), (Script(BUSY), 429, "TooManyRequests"), (Script(*LINES), 429, "TooManyRequests")],
 )
-async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, status: int, reason: str) -> None:
+async def test_multiline_status_in_a_watch_raises_with_its_code_and_reason(
+    world: World, answer: Fault, status: int, reason: str
+) -> None:
     """When a WATCH response is a Status that is pretty-printed over several lines, `ApiListerWatcher` should raise an
     ApiError with the Status's code, reason and retry delay.
     """
@@ -90,7 +92,7 @@ async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, st
 
 
 @pytest.mark.parametrize("end", [End.RESET, End.CLOSE, End.DROP], ids=["(c) reset", "(d) close", "drop"])
-async def test_f11_truncated_last_line_is_ignored(world: World, end: End) -> None:
+async def test_truncated_last_line_is_ignored(world: World, end: End) -> None:
     """When a watch's connection ends in the middle of an event, the informer should ignore the partial event, and
     resume from the last complete one.
     """

@@ -13,7 +13,7 @@ from .world import SILENT, World, list_json, status_json, watch_line, widget_jso
 GONE = watch_line("ERROR", status_json(410, "Gone", "too old resource version: 500 (9000)"))
 
 
-async def test_f12_gone_event_causes_one_immediate_relist(world: World) -> None:
+async def test_gone_event_causes_one_immediate_relist(world: World) -> None:
     """When a watch gets an ERROR event with 410, the informer should relist once, immediately."""
     world.on_list(
         list_json("500", [widget_json("a", "400", spec={"tier": "old"})]),
@@ -31,8 +31,10 @@ async def test_f12_gone_event_causes_one_immediate_relist(world: World) -> None:
         assert not follower.quarantine
 
 
-async def test_f12_expired_list_is_retried_without_a_version(world: World) -> None:
-    """When the relist itself gets 410, it should be retried with backoff and without a resourceVersion."""
+async def test_expired_list_is_retried_without_a_version(world: World) -> None:
+    """When a watch gets 410 Gone and the following LIST gets 410 too, the informer should retry the LIST with backoff
+    and without a resourceVersion.
+    """
     expired = faults.Answer(410, status_json(410, "Expired", "too old"))
     world.on_list(
         list_json("500", [widget_json("a", "400")]),
@@ -51,8 +53,8 @@ async def test_f12_expired_list_is_retried_without_a_version(world: World) -> No
 
 
 @pytest.mark.parametrize("shape", ["event", "status"])
-async def test_f12_repeated_410_relists_with_backoff(world: World, shape: str) -> None:
-    """When every watch gets 410, the relists should back off."""
+async def test_repeated_410_relists_with_backoff(world: World, shape: str) -> None:
+    """When every watch gets 410 Gone, the informer should relist with backoff."""
     world.on_list(list_json("500", [widget_json("a", "400")]), times=None)
     refusal = [GONE] if shape == "event" else faults.Answer(410, status_json(410, "Expired", "too old"))
     world.on_watch(refusal, times=None)

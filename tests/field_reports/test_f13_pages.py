@@ -14,7 +14,7 @@ FIRST = list_json("700", [widget_json("a", "1"), widget_json("b", "2")], "t1")
 SECOND = list_json("700", [widget_json("c", "3"), widget_json("d", "4", spec={"drainTimeout": "1"})], "t2")
 
 
-async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
+async def test_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
     """When a continue token expires, the list should restart instead of using the token that the 410 offers."""
     fresh = [
         list_json("760", [widget_json("a", "1"), widget_json("c", "3")], "t3"),
@@ -36,7 +36,7 @@ async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
         ]
 
 
-async def test_f13_partial_list_never_reaches_the_cache(world: World) -> None:
+async def test_partial_list_never_reaches_the_cache(world: World) -> None:
     """When a relist is waiting for its second page, the cache should be unchanged."""
     world.on_list(
         list_json("600", [widget_json("a", "1"), widget_json("b", "2")]),
@@ -51,7 +51,7 @@ async def test_f13_partial_list_never_reaches_the_cache(world: World) -> None:
         assert follower.calls == ["add a", "add b"]
 
 
-async def test_f13_second_expiry_falls_back_to_an_unpaginated_list(world: World) -> None:
+async def test_second_expiry_falls_back_to_an_unpaginated_list(world: World) -> None:
     """When a continue token expires twice, the informer should list without pagination."""
     whole = list_json("780", [widget_json("a", "1"), widget_json("e", "751")])
     world.on_list(FIRST, SECOND, EXPIRED, FIRST, SECOND, EXPIRED, whole)

@@ -9,7 +9,7 @@ from informer.testing.faults import Wait
 from .world import WIDGETS, World, list_json, widget_json
 
 
-async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World) -> None:
+async def test_short_empty_watches_slow_down_and_lead_to_a_list(world: World) -> None:
     """When watches keep ending immediately without events, the informer should back off, and relist after three."""
     world.on_list(list_json("40", [widget_json("a", "1")]), times=None)
     world.on_watch([Wait(0.05)], times=None)
@@ -28,9 +28,9 @@ async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World
         assert len(world.server.requests) <= 3600 / 30 + 20
 
 
-async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
+async def test_long_empty_watch_causes_no_relist(world: World) -> None:
     """When a server ignores `timeoutSeconds` and closes every watch after five minutes without an event, the informer
-    should warn once, then report itself healthy again, and never relist.
+    should never relist. After one warning and one recovery message in the log, it should stay healthy.
     """
     world.on_list(list_json("40", [widget_json("a", "1")]))
     world.on_watch([Wait(300)], times=None)
@@ -45,9 +45,10 @@ async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
         assert ["answers again" in one.getMessage() for one in world.log.at(30)] == [False, True]
 
 
-async def test_f14_missing_bookmarks_cause_a_probe_instead_of_a_relist(world: World) -> None:
-    """When the server stops sending bookmarks, the informer should fetch the current resource version with a LIST of
-    `limit=1` to rule out an etcd restore, and then resume its watch without a full relist.
+async def test_missing_bookmarks_cause_a_probe_instead_of_a_relist(world: World) -> None:
+    """When the server stops sending bookmarks, the informer should check the server's resourceVersion with a LIST of
+    `limit=1`, and resume watching without a full relist. The check is needed because watches also go silent after an
+    etcd restore rolls the resourceVersion back.
     """
     world.server.watch_rules.bookmark_period = 60
     world.server.create(WIDGETS, widget_json("a", ""))

@@ -26,7 +26,7 @@ def too_large(cause: dict[str, str]) -> faults.Answer:
     ],
     ids=["with a reason", "older servers"],
 )
-async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[str, str]) -> None:
+async def test_too_large_version_causes_a_relist(world: World, cause: dict[str, str]) -> None:
     """When the server responds with "Too large resource version", the informer should relist, and continue from the new
     list's resource version even though it is lower.
     """
@@ -56,7 +56,7 @@ async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[s
     ],
     ids=["a proxy's page", "reason Timeout alone"],
 )
-async def test_f15_plain_504_keeps_the_version(world: World, answer: faults.Answer) -> None:
+async def test_plain_504_keeps_the_version(world: World, answer: faults.Answer) -> None:
     """When a watch gets a 504 that is an ordinary timeout rather than "Too large resource version", the informer should
     retry from the same resource version with backoff.
     """

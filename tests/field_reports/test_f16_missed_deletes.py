@@ -15,8 +15,10 @@ from .world import SILENT, WIDGETS, Follower, World, list_json, status_json, wat
 REMIND_EVERY = 300.0
 
 
-async def test_f16_relist_detects_missed_deletions(world: World) -> None:
-    """When objects are missing from a relist, they should be removed from the cache, its indexes and the quarantine."""
+async def test_relist_detects_missed_deletions(world: World) -> None:
+    """When a cached object is missing from a relist, the informer should remove it from the cache and indexes, and call
+    the delete handlers. An invalid object that is missing should no longer be tracked or logged.
+    """
     bad = {"drainTimeout": "1"}
     world.on_list(
         list_json(
@@ -61,7 +63,7 @@ async def test_f16_relist_detects_missed_deletions(world: World) -> None:
 
 
 @pytest.mark.long
-async def test_f16_periodic_relist_detects_a_lost_deletion(world: World) -> None:
+async def test_periodic_relist_detects_a_lost_deletion(world: World) -> None:
     """When a DELETED event is lost, the next periodic relist should report that deletion and nothing else."""
     server = world.server
     for name in "abc":

@@ -19,7 +19,7 @@ from .world import CHECKS, WIDGETS, World, decode_widget, list_json, to_bytes, w
 HALF = to_bytes(list_json("50", [widget_json("a", "1"), widget_json("b", "2")]))[:150]
 
 
-async def test_f17_a_silent_watch_is_replaced(world: World) -> None:
+async def test_silent_watch_is_replaced(world: World) -> None:
     """When a watch goes silent, it should be replaced after about 75 seconds, without a relist or a warning."""
     server = world.server
     server.create(WIDGETS, widget_json("a", ""))
@@ -46,7 +46,7 @@ async def test_f17_a_silent_watch_is_replaced(world: World) -> None:
         assert not world.log.at(logging.WARNING)
 
 
-async def test_f17_a_overdue_watch_is_an_error(world: World) -> None:
+async def test_overdue_watch_is_an_error(world: World) -> None:
     """When watches deliver nothing and the server has still not ended them about a minute after `timeoutSeconds`,
     `health.last_error` should report a dead connection.
     """
@@ -61,8 +61,10 @@ async def test_f17_a_overdue_watch_is_an_error(world: World) -> None:
         assert "dead" in str(follower.informer.health.last_error)
 
 
-async def test_f17_a_short_watch_timeout_detects_silence_sooner(world: World) -> None:
-    """When `watch_timeout` is 20 seconds and a watch goes silent, the cache should catch up within 75 seconds."""
+async def test_short_watch_timeout_detects_silence_sooner(world: World) -> None:
+    """When a watch goes silent with `watch_timeout=20`, the informer's cache should catch up within 75 s. Such a watch
+    lasts a random 20 to 40 s, and the informer allows another 30 s of grace.
+    """
     server = world.server
     server.watch_rules.bookmark_period = None
     server.create(WIDGETS, widget_json("a", ""))
@@ -73,7 +75,7 @@ async def test_f17_a_short_watch_timeout_detects_silence_sooner(world: World) ->
         assert follower.store == ["a", "b"]
 
 
-async def test_f17_watch_timeouts_are_randomized(world: World) -> None:
+async def test_watch_timeouts_are_randomized(world: World) -> None:
     """When watches are opened, their `timeoutSeconds` should vary between five and ten minutes."""
     world.server.watch_rules.bookmark_period = 60
     async with world.follow():
@@ -86,7 +88,7 @@ async def test_f17_watch_timeouts_are_randomized(world: World) -> None:
 
 
 @pytest.mark.parametrize(("verb", "limit"), [("list", 120.0), ("watch", 120.0)])
-async def test_f17_b_request_without_a_response_times_out(world: World, verb: str, limit: float) -> None:
+async def test_request_without_a_response_times_out(world: World, verb: str, limit: float) -> None:
     """When a LIST or WATCH gets no response, it should fail after 120 seconds and be retried."""
     world.server.create(WIDGETS, widget_json("a", ""))
     world.server.faults.add(match(verb, WIDGETS), faults.NoAnswer())
@@ -107,7 +109,7 @@ async def test_f17_b_request_without_a_response_times_out(world: World, verb: st
         assert follower.informer.health.state == "live"
 
 
-async def test_f17_b_connection_attempt_times_out(world: World) -> None:
+async def test_connection_attempt_times_out(world: World) -> None:
     """When the TCP handshake with the API server never completes, the informer should report a connection failure after
     10 seconds.
     """
@@ -130,7 +132,7 @@ async def test_f17_b_connection_attempt_times_out(world: World) -> None:
             assert "no connection within 10 s" in health.last_error
 
 
-async def test_f17_c_stalled_list_body_times_out(world: World) -> None:
+async def test_stalled_list_body_times_out(world: World) -> None:
     """When a LIST body stalls, the informer should keep its cache, and retry after 120 seconds."""
     world.server.create(WIDGETS, widget_json("a", ""))
     world.on_list(faults.Pass(), Script(HALF, End.STALL))
@@ -161,7 +163,7 @@ SILENCES: dict[str, tuple[Callable[[World], object], int]] = {
 
 
 @pytest.mark.parametrize(("silence", "pooled"), SILENCES.values(), ids=SILENCES)
-async def test_f17_cancelling_is_prompt_and_leaves_no_socket(
+async def test_cancelling_is_prompt_and_leaves_no_socket(
     world: World, silence: Callable[[World], object], pooled: int
 ) -> None:
     """When an informer is cancelled during a stall or a backoff, it should stop promptly and leak no socket or task."""

@@ -17,7 +17,7 @@ HOLLOW = {
 }
 
 
-async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
+async def test_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
     """When the object in a BOOKMARK event has a spec that would fail validation, the informer should take only its
     resourceVersion, and not report an invalid object.
     """
@@ -33,8 +33,8 @@ async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -
         await follower.informer.wait_for_version("12746", timeout=0.1)
 
 
-async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: World) -> None:
-    """When a bookmark has no resourceVersion, it should be ignored with a warning."""
+async def test_bookmark_without_version_is_ignored_with_a_warning(world: World) -> None:
+    """When a BOOKMARK event has no resourceVersion, the informer should ignore the event and log a warning."""
     hollow = [{"kind": "Widget", "metadata": meta} for meta in ({}, {"resourceVersion": ""}, {"resourceVersion": None})]
     world.on_list(list_json("100", [widget_json("a", "1")]))
     world.on_watch([*[watch_line("BOOKMARK", one) for one in [*hollow, {"kind": "Widget"}]], Wait(5)], SILENT)
@@ -47,7 +47,7 @@ async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: W
         assert follower.calls == ["add a"]
 
 
-async def test_f18_unknown_event_type_is_logged_and_ignored(world: World) -> None:
+async def test_unknown_event_type_is_logged_and_ignored(world: World) -> None:
     """When an event has an unknown type, it should be logged, and change neither the cache nor the resourceVersion."""
     world.on_list(list_json("100", [widget_json("a", "1")]))
     world.on_watch([watch_line("SYNC", widget_json("b", "999")), Wait(5)], SILENT)

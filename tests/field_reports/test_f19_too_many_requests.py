@@ -18,7 +18,7 @@ BODY_ONLY = faults.Answer(
 WATCH_BUSY = faults.Answer(429, status_json(429, "TooManyRequests", "busy"), headers={"Retry-After": "1"})
 
 
-async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) -> None:
+async def test_429_response_waits_for_retry_after_and_causes_no_relist(world: World) -> None:
     """When requests get 429, the informer should wait at least for Retry-After, and resume without a relist."""
     world.on_list(PLAIN, BODY_ONLY, list_json("50", [widget_json("a", "1")]))
     world.on_watch(*[WATCH_BUSY] * 5, SILENT)
@@ -42,8 +42,10 @@ async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) 
     assert all(later >= floor for later, floor in zip(gaps, (3.2, 6.4, 12.8, 25.6, 30.0), strict=True))
 
 
-async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
-    """When a 429 arrives as an ERROR event, the informer should wait as requested, and resume without a relist."""
+async def test_429_error_event_delays_the_watch_and_causes_no_relist(world: World) -> None:
+    """When a watch delivers an ERROR event with code 429 and `retryAfterSeconds: 3`, the informer should wait at least
+    3 s and resume watching without a relist.
+    """
     world.on_list(list_json("50", [widget_json("a", "1")]))
     busy = watch_line("ERROR", status_json(429, "TooManyRequests", "busy", {"retryAfterSeconds": 3}))
     world.on_watch([busy], [watch_line("ADDED", widget_json("b", "51")), busy], SILENT)
@@ -57,7 +59,7 @@ async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
         assert follower.calls == ["add a", "add b"]
 
 
-async def test_f19_retries_of_two_informers_are_jittered(world: World) -> None:
+async def test_retries_of_two_informers_are_jittered(world: World) -> None:
     """When two informers get the same Retry-After, they should retry at different times."""
     for resource in (WIDGETS, GADGETS):
         world.on_list(*[PLAIN] * 8, resource=resource)
@@ -69,7 +71,7 @@ async def test_f19_retries_of_two_informers_are_jittered(world: World) -> None:
         assert all(abs(a - b) > 0.001 for a, b in zip(one[1:8], other[1:8], strict=True))
 
 
-async def test_f19_huge_retry_after_is_capped_and_logged(world: World) -> None:
+async def test_huge_retry_after_is_capped_and_logged(world: World) -> None:
     """When Retry-After is a whole day, the informer should log it and retry after five minutes."""
     day = faults.Answer(429, "later", content_type="text/plain", headers={"Retry-After": "86400"})
     world.on_list(day, list_json("50", [widget_json("a", "1")]))

@@ -68,7 +68,7 @@ def assert_no_token_in(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("age", [30, 70], ids=["within a minute", "after a minute"])
-async def test_f20_next_watch_uses_the_rotated_token(
+async def test_next_watch_uses_the_rotated_token(
     world: World, file: TokenFile, age: float, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When the token is rotated, the watch should resume after at most one 401, and no token should be logged."""
@@ -97,7 +97,7 @@ async def test_f20_next_watch_uses_the_rotated_token(
     assert_no_token_in(caplog)
 
 
-async def test_f20_persistent_401_backs_off_and_keeps_the_cache(
+async def test_persistent_401_backs_off_and_keeps_the_cache(
     world: World, file: TokenFile, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When every request gets 401, the informer should back off, keep its cache, and recover with a valid token."""
@@ -130,9 +130,7 @@ async def test_f20_persistent_401_backs_off_and_keeps_the_cache(
     assert_no_token_in(caplog)
 
 
-async def test_f20_token_with_a_newline_fails_without_being_logged(
-    world: World, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_token_with_a_newline_fails_without_being_logged(world: World, caplog: pytest.LogCaptureFixture) -> None:
     """When a token contains a newline, the informer should report failures and retry, without logging the token."""
     caplog.set_level(logging.DEBUG)
     api = world.server.api_client(token=f"{T1}\n{T1}")

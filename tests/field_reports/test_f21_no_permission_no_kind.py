@@ -32,7 +32,7 @@ ROUNDS = 50
 NO_SUCH_KIND = faults.Answer(404, status_json(404, "NotFound", "the server could not find the requested resource"))
 
 
-async def test_f21_a_sync_error_names_the_missing_permission(world: World) -> None:
+async def test_sync_error_names_the_missing_permission(world: World) -> None:
     """When LIST is forbidden, `wait_for_sync` should fail early with the 403, and succeed once it is allowed."""
     world.server.create(WIDGETS, widget_json("a", ""))
     world.server.forbid(WIDGETS, "list")
@@ -99,7 +99,7 @@ def resources(follower: Follower) -> tuple[int, int, int]:
 
 
 @pytest.mark.long
-async def test_f21_b_reinstalled_crd_is_relisted_without_leaks(world: World) -> None:
+async def test_reinstalled_crd_is_relisted_without_leaks(world: World) -> None:
     """When a CRD is deleted and recreated 50 times, the informer should recover each time and leak nothing."""
     kind = Kind()
     world.server.faults.add(match(resource=WIDGETS), kind, times=None)

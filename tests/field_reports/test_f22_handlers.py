@@ -62,8 +62,10 @@ class DeviceError(Exception):
 
 
 @pytest.mark.long
-async def test_f22_failing_or_blocked_handlers_do_not_affect_others(world: World) -> None:
-    """When some handlers raise or block, the others should get every event in order, and backlogs stay bounded."""
+async def test_failing_or_blocked_handlers_do_not_affect_others(world: World) -> None:
+    """When some of an informer's handlers raise or hang, the other handlers should still get all events of each object
+    in order. The event queue of a hanging handler should stay bounded.
+    """
     asyncio_loop = asyncio.get_running_loop()
     assert isinstance(asyncio_loop, VirtualTimeLoop)
     asyncio_loop.wait_for_threads = False  # a blocked thread must not stop the clock
@@ -155,7 +157,7 @@ async def test_f22_failing_or_blocked_handlers_do_not_affect_others(world: World
             assert world.asked()[:3] == ["LIST rv= limit=500", "WATCH rv=1000", f"WATCH rv={1000 + EVENTS}"]
 
 
-async def test_f22_shutdown_cancels_a_handler_without_a_warning(world: World) -> None:
+async def test_shutdown_cancels_a_handler_without_a_warning(world: World) -> None:
     """When the informer stops while a handler is running, it should cancel the handler and log no failure."""
     ended: list[str] = []
 
@@ -177,9 +179,7 @@ async def test_f22_shutdown_cancels_a_handler_without_a_warning(world: World) ->
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # asyncio's own end is cut short
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt])
-def test_f22_exit_exceptions_propagate_from_a_handler(
-    kind: type[BaseException], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_exit_exceptions_propagate_from_a_handler(kind: type[BaseException], caplog: pytest.LogCaptureFixture) -> None:
     """When a handler raises SystemExit or KeyboardInterrupt, it should end the program instead of being logged."""
     calls: list[str] = []
 
@@ -204,7 +204,7 @@ def test_f22_exit_exceptions_propagate_from_a_handler(
     gc.collect()
 
 
-async def test_f22_no_handler_can_change_what_others_see(world: World) -> None:
+async def test_no_handler_can_change_what_others_see(world: World) -> None:
     """When a handler tries to modify an object, the cache and other handlers should still see the original."""
     world.on_list(list_json("1", [widget_json("a", "1", spec={"tier": "true"})]))
     world.on_watch([Wait(1), watch_line("MODIFIED", widget_json("a", "2", spec={"tier": "true"})), End.STALL])

@@ -14,7 +14,7 @@ from .world import CHECKS, WIDGETS, Widget, World, decode_widget, widget_json
 
 
 @pytest.mark.parametrize("synced", [True, False], ids=["after the sync", "from the beginning"])
-async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: bool) -> None:
+async def test_informer_recovers_from_a_long_outage(world: World, synced: bool) -> None:
     """When the server is down for half an hour, the informer should keep retrying with backoff, and then catch up."""
     server = world.server
     server.create(WIDGETS, widget_json("a", ""))
@@ -46,7 +46,7 @@ async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: 
         assert len(server.lists()) == 1
 
 
-async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> None:
+async def test_second_start_raises_and_starts_nothing(world: World) -> None:
     """When a running informer is started again, it should raise RuntimeError and open no second watch."""
     server = world.server
     server.create(WIDGETS, widget_json("a", ""))
@@ -76,7 +76,7 @@ async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> Non
         assert follower.informer.health.state == "live"
 
 
-async def test_f23_c_stop_during_backoff_is_immediate_and_final(world: World) -> None:
+async def test_stop_during_backoff_is_immediate_and_final(world: World) -> None:
     """When an informer is stopped while it waits to retry, it should stop at once, send no more requests, and reject a
     restart. A new informer with the same API client should work.
     """

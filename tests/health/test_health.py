@@ -50,8 +50,9 @@ async def test_state_reflects_the_most_severe_problem(
 
 
 async def test_connection_status_tracks_failures_and_last_contact():
-    """When requests fail and succeed, `ConnectionStatus` should track the failure count, the last error, and the time
-    since the server was last heard from.
+    """When two requests to the API server fail, an informer's `ConnectionStatus` should count both and store the last
+    error. After a recovery, it should reset the count and the time since the server was last heard from, but keep the
+    error.
     """
     woken = []
     one = connection()
@@ -70,9 +71,10 @@ async def test_connection_status_tracks_failures_and_last_contact():
     assert (one.failing, one.failures, one.last_error) == (False, 0, REFUSED)
 
 
-async def test_only_two_consecutive_empty_watches_count_as_contact():
-    """When watches keep opening but deliver nothing, `ConnectionStatus` should treat only the first two as a sign of
-    life from the server. After that, the time since the server was last heard from should keep growing.
+async def test_only_the_first_two_empty_watches_count_as_a_sign_of_life():
+    """When the API server keeps accepting watches but sends nothing, an informer should count only the first two as a
+    sign of life. Accepting a watch shows that the server is reachable, but without a limit a stuck server would look
+    healthy forever.
     """
     one = connection()
     for silence in (0, 0, 60, 120):
@@ -157,9 +159,9 @@ async def test_informer_is_stale_after_a_long_silence_until_the_next_event():
         assert informer.health.state == "live"
 
 
-async def test_informer_is_failing_while_the_quarantine_is_over_its_limit():
-    """When more objects become invalid than the quarantine's `max_entries`, the informer should keep watching, but
-    report "failing" until enough of them are fixed.
+async def test_informer_is_failing_while_too_many_objects_are_invalid():
+    """When the number of invalid objects exceeds a configured limit, the informer should keep watching, but report its
+    health as "failing" until enough of them are fixed.
     """
     fake = source("a", "b")
     quarantine = Quarantine(max_entries=1)
@@ -177,7 +179,9 @@ async def test_informer_is_failing_while_the_quarantine_is_over_its_limit():
 
 
 async def test_last_error_omits_exception_text_for_secrets():
-    """When a list of Secrets raises a third-party exception, it should put only the exception's type in `last_error`."""
+    """When listing Secrets raises a third-party exception, the informer's `health.last_error` should show only the
+    exception's type, because the message could contain secret data.
+    """
     fake = source(resource=Resource("", "v1", "secrets"))
     fake.fail_lists(ValueError("cannot decode 'hunter2'"))
     async with SharedInformer(fake) as informer:

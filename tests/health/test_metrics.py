@@ -137,7 +137,9 @@ async def test_duplicate_informer_labels_get_a_numbered_suffix(registry: Collect
 
 @pytest.mark.parametrize("end", ["left", "bug"])
 async def test_stopped_or_crashed_informers_leave_no_series(registry: CollectorRegistry, end: str):
-    """When an informer stops or crashes, it should remove its series, even if the informer is still referenced."""
+    """When an informer stops or crashes, its metrics should disappear from the Prometheus registry, even if the program
+    still holds a reference to the informer.
+    """
 
     async def broken() -> None:
         raise LookupError("a bug")
@@ -170,7 +172,9 @@ def test_metric_names_are_declared_to_the_registry(registry: CollectorRegistry):
 
 
 async def test_unreferenced_running_informer_keeps_its_series(registry: CollectorRegistry):
-    """When a program keeps only the lister of a running informer, the informer's series should stay."""
+    """When a program drops its reference to a running informer and keeps only the lister, the informer's Prometheus
+    metrics should still be exported after a garbage collection.
+    """
 
     async def start() -> tuple[Lister[KubeObject], weakref.ref[SharedInformer]]:
         informer = SharedInformer(source("a"), options=options(registry, "x"))
@@ -189,7 +193,9 @@ async def test_unreferenced_running_informer_keeps_its_series(registry: Collecto
 
 @pytest.mark.parametrize("end", ["left", "cancelled", "stopped", "in a factory"])
 async def test_stopped_informer_is_freed_without_garbage_collection(registry: CollectorRegistry, end: str):
-    """When an informer stops, it should remove its series at once and be freed by reference counting alone."""
+    """When an informer stops, its Prometheus metrics should disappear at once. Unless it was cancelled, the informer
+    should also be freed by reference counting alone.
+    """
     references: list[weakref.ref[SharedInformer]] = []
 
     def new() -> SharedInformer:

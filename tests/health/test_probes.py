@@ -118,7 +118,9 @@ async def test_probes_track_sync_and_stop() -> None:
 
 @pytest.mark.parametrize("probe", [readiness, liveness])
 def test_list_of_informers_raises_type_error(probe: Callable[..., object]) -> None:
-    """When informers are passed as one list, the error should say how to pass them."""
+    """When `readiness` or `liveness` is given a list of informers instead of separate arguments, it should raise a
+    TypeError that suggests unpacking the list with `*`.
+    """
     with pytest.raises(
         TypeError, match=r"each argument must be one informer, not list; .* readiness\(\*factory.informers\)"
     ):

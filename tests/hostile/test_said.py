@@ -205,7 +205,9 @@ def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
 
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_object_is_quarantined_alone_and_logged(poison: bytes, shell: Shell):
-    """When an object contains corrupt bytes, only that object should be quarantined, and a log line should name it."""
+    """When one object in a LIST response contains corrupt bytes, only that object should be quarantined as invalid, and
+    a printable log line should name it.
+    """
     with keeping("informer") as records:
         entries = run(follow(page([item("h", poison=poison), b'{"metadata":{"name":"good"},"spec":{}}'])))
     lines = [record.getMessage() for record in records]
@@ -222,7 +224,10 @@ def test_corrupt_object_is_quarantined_alone_and_logged(poison: bytes, shell: Sh
 
 
 def test_shell_fixture_detects_command_injection(shell: Shell):
-    """When a line runs any command other than kubectl, the `shell` fixture should fail."""
+    """When a command line contains an injection, such as `kubectl patch x; touch pwned`, this file's `shell` fixture
+    should raise AssertionError. Other tests rely on that fixture to check that logged kubectl commands are safe to
+    paste.
+    """
     with pytest.raises(AssertionError):
         shell("kubectl patch x; touch pwned")
     with pytest.raises(AssertionError):

@@ -84,7 +84,9 @@ def sane(error: ApiError) -> None:
 @given(st.lists(HOSTILE_ITEM, min_size=1, max_size=3), st.permutations(range(6)))
 @hostile
 def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: list[int]):
-    """When some items of a list are corrupt but have balanced brackets, all other items should be returned."""
+    """When some items in a LIST response are corrupt JSON with balanced brackets, `ApiListerWatcher.list` should still
+    return all valid items.
+    """
     mixed = [*GOOD, *items]
     body = page([mixed[n] for n in order if n < len(mixed)])
     found = listed(body)
@@ -96,9 +98,9 @@ def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: 
 
 @pytest.mark.parametrize("where", PLACES)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
-def test_corrupt_item_is_delivered_quarantined_or_counted(poison: bytes, where: str):
-    """When an item has corrupt bytes anywhere, it should be delivered, quarantined or counted as unidentifiable,
-    without affecting other items.
+def test_corrupt_list_item_is_never_dropped_silently(poison: bytes, where: str):
+    """When an item in a LIST response has corrupt bytes anywhere, `ApiListerWatcher.list` should account for that item
+    and still return the others. It may return the item, possibly marked as invalid, or count it as unidentifiable.
     """
     bad = item("h", poison=poison, where=where)
     found = listed(page([GOOD[0], bad, GOOD[1]]))
@@ -132,7 +134,9 @@ def test_corrupt_item_is_delivered_quarantined_or_counted(poison: bytes, where: 
 @example(page(GOOD, b"null"))
 @hostile
 def test_any_list_body_yields_a_page_or_an_api_error(body: bytes):
-    """When a LIST response has arbitrary bytes, it should yield a page of usable items or a one-line ApiError."""
+    """When a LIST response contains arbitrary bytes, `ApiListerWatcher.list` should either return a page in which every
+    item has a name, or raise an ApiError with a one-line message.
+    """
     try:
         found = listed(body)
     except ApiError as error:
@@ -161,7 +165,9 @@ def line(kind: str, obj: bytes) -> bytes:
 )
 @hostile
 def test_corrupt_watch_lines_lose_no_other_event_silently(items: list[bytes], chunk: int, kind: str):
-    """When some lines of a watch are corrupt, it should deliver the earlier events, and the later ones or an error."""
+    """When a WATCH response has corrupt lines between two valid events, `ApiListerWatcher.watch` should lose neither
+    event silently. It should deliver the first, and then either deliver the second or raise an ApiError.
+    """
     begin, end = line("ADDED", GOOD[0]), line("ADDED", GOOD[1])
     body = begin + b"".join(line(kind, one.replace(b"\n", b"")) for one in items) + end
     events, error = watched(body, chunk=max(chunk, len(body) // 500))
@@ -188,7 +194,9 @@ def test_corrupt_watch_lines_lose_no_other_event_silently(items: list[bytes], ch
 @example(b'{"type":"BOOKMARK","object":{"metadata":{"resourceVersion":"1","annotations":5}}}\n', 50)
 @hostile
 def test_any_watch_body_yields_events_or_an_api_error(body: bytes, chunk: int):
-    """When a WATCH response has arbitrary bytes in arbitrary chunks, it should yield events or a one-line ApiError."""
+    """When a WATCH response contains arbitrary bytes in arbitrary chunks, `ApiListerWatcher.watch` should yield only
+    known event types. If it fails, it should raise an ApiError with a one-line message.
+    """
     events, error = watched(body, chunk=chunk)
     if error is not None:
         sane(error)
@@ -197,7 +205,9 @@ def test_any_watch_body_yields_events_or_an_api_error(body: bytes, chunk: int):
 
 
 def test_oversized_line_raises_after_the_earlier_events():
-    """When a line is too large, the watch should deliver the earlier events, and raise an error naming the object."""
+    """When the object in a watch event exceeds `max_object_bytes`, `ApiListerWatcher.watch` should deliver the earlier
+    events and then raise an ApiError that names the oversized object.
+    """
     body = (
         line("ADDED", GOOD[0]) + line("ADDED", item("huge", poison=b'"' + b"x" * 5000 + b'"')) + line("ADDED", GOOD[1])
     )
@@ -257,7 +267,9 @@ HEADER = st.text(st.characters(max_codepoint=255), max_size=20) | st.sampled_fro
 @example(500, b"[" * 100_000, {})
 @hostile
 def test_any_error_response_raises_an_api_error(status: int, body: bytes, headers: dict[str, str]):
-    """When an error response has an arbitrary status, body and headers, it should raise a one-line ApiError."""
+    """When a LIST gets any status code other than 200, with an arbitrary body and headers, `ApiListerWatcher.list`
+    should raise an ApiError with that code and a one-line message.
+    """
     with pytest.raises(ApiError) as refused:
         listed(body, status=status, headers=headers)
     sane(refused.value)

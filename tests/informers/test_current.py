@@ -40,7 +40,9 @@ async def sample_health_states(informer: SharedInformer[KubeObject], seconds: in
 
 
 async def test_first_list_bypasses_a_stale_watch_cache() -> None:
-    """When the server's watch cache lags, it should still get every existing object in the first list."""
+    """When the API server's watch cache is stale and lacks an existing object, the informer's first LIST should bypass
+    that cache and find the object.
+    """
     server = LaggingServer(WIDGETS)
     server.stale_page = Page([], server.create("old").resource_version)
     async with SharedInformer(server) as informer:
@@ -49,7 +51,9 @@ async def test_first_list_bypasses_a_stale_watch_cache() -> None:
 
 
 async def test_inconsistent_first_list_may_come_from_the_watch_cache() -> None:
-    """When `consistent_first_list` is False, it should read only the first list from the server's watch cache."""
+    """When an informer has `consistent_first_list=False`, its first LIST should come from the API server's possibly
+    stale watch cache. A later `relist()` should still get current data.
+    """
     server = LaggingServer(WIDGETS)
     server.stale_page = Page([], server.create("old").resource_version)
     async with SharedInformer(server, options=InformerOptions(consistent_first_list=False)) as informer:
@@ -60,7 +64,9 @@ async def test_inconsistent_first_list_may_come_from_the_watch_cache() -> None:
 
 
 async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
-    """When watches are forbidden and the objects fill several pages, it should find changes by relisting."""
+    """When every watch gets 403 Forbidden, the informer should still discover a new object by relisting, even if the
+    list spans several pages.
+    """
     server = LaggingServer(WIDGETS)
     for number in range(501):
         server.create(f"w{number}")

@@ -30,8 +30,8 @@ HOUR = 3600
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_relist_admits_an_object_after_a_transient_decode_error(initial_list) -> None:
-    """When a valid object was quarantined because the caller's `decode` function raised once, the next relist should
-    move the object into the cache, although the object has not changed.
+    """When the caller's `decode` function raises once and so keeps a valid object out of the cache, the next relist
+    should cache that object, although it has not changed.
     """
     errors = [OSError("the lookup failed")]
 
@@ -67,7 +67,7 @@ async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.
         assert wrapper.quarantine["default/bad"].times_seen == 3
 
 
-async def test_changed_problems_of_an_unchanged_object_reach_handlers() -> None:
+async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> None:
     """When a relist finds different validation errors in an unchanged object, the informer should call the
     `on_quarantined` handler again with the new errors.
     """
@@ -203,8 +203,8 @@ async def test_slow_calls_within_their_timeouts_are_not_logged(caplog: pytest.Lo
     ],
 )
 async def test_wrong_return_type_of_a_check_is_explained(result: object, text: str) -> None:
-    """When a custom validation check returns None, True, a string or a single Problem, the object's quarantine entry
-    should explain that a check must return a list of problems.
+    """When a custom validation check returns the wrong type, such as None or a string, the checked object should be
+    reported as invalid, with a hint that checks must return a list.
     """
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: result]).list(ListOptions())).items
     assert text in item.entry.summary
@@ -212,8 +212,8 @@ async def test_wrong_return_type_of_a_check_is_explained(result: object, text: s
 
 
 async def test_type_error_in_a_check_is_not_blamed_on_its_return_value() -> None:
-    """When the code inside a custom validation check raises TypeError, the object's quarantine entry should show that
-    error, without the hint that a check must return a list.
+    """When the code inside a custom validation check raises TypeError, the checked object should be reported as invalid
+    with that error. The report should not suggest that the check returned the wrong type.
     """
     (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: list(None)]).list(ListOptions())).items
     assert "is not iterable" in item.entry.summary

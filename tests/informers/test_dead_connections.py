@@ -116,8 +116,8 @@ async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
 
 
 async def test_watch_with_bookmarks_or_in_memory_is_not_reopened(server: FakeApiServer) -> None:
-    """When a watch receives bookmarks, or comes from an in-memory FakeListerWatcher, the informer should not suspect a
-    dead connection and reopen the watch before its timeout.
+    """When an idle watch receives regular bookmarks, the informer should keep it open instead of treating the
+    connection as dead. The same applies to a silent watch on an in-memory `FakeListerWatcher`.
     """
     server.watch_rules.bookmark_period = 60
     in_memory = FakeListerWatcher(WIDGETS)
@@ -340,8 +340,9 @@ async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiSe
 
 @pytest.mark.parametrize("group", ["example.test", "gateway.networking.k8s.io"])
 async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -> None:
-    """When the CRD of an `optional=True` informer is deleted and the watch misses the DELETED events, the informer
-    should empty its cache at once, without requiring an additional RBAC rule.
+    """When a CRD is deleted and the watch misses the DELETED events, an informer that tolerates a missing CRD
+    (`optional=True`) should still empty its cache at once. Detecting the deletion should need no RBAC permissions on
+    other resources.
     """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:

@@ -138,8 +138,9 @@ def describe_change(change: tuple) -> str:
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_validity_transitions_reach_handlers_cache_and_health(row, by: str, mode):
-    """When a watch or relist finds that an object became valid, became invalid or was deleted, the informer should call
-    the handlers listed for that transition in `TABLE`, and its cache, quarantine and health should agree.
+    """When a watch or relist finds that an object became valid, became invalid or was deleted, the informer should
+    update its cache, health and handlers accordingly. For example, a newly invalid object leaves the cache, is counted
+    in `health.quarantined`, and is reported to handlers as invalid rather than deleted.
     """
     before, known, event, expected, end = row
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
@@ -205,8 +206,8 @@ class ChurningSource:
 
 @pytest.mark.long
 async def test_churn_of_invalid_objects_causes_no_relists_or_log_flood(caplog: pytest.LogCaptureFixture):
-    """When 1,000 invalid objects are each updated twelve times, it should send one LIST and one WATCH, log 100 of the
-    objects by name, and log the total.
+    """When 1,000 invalid objects are each updated twelve times, the informer should send only one LIST and one WATCH.
+    It should log the total count, but only 100 of the objects individually.
     """
     edited = ChurningSource()
     source = DegradedListerWatcher(edited, checks=[TIMEOUT_CHECK])

@@ -147,7 +147,9 @@ async def test_equal_checks_share_one_informer(client):
 
 
 async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiServer, client):
-    """When a namespace and selectors are given, it should request and cache only matching objects."""
+    """When `InformerFactory.informer` is given a namespace, a label selector and a field selector, the new informer
+    should request and cache only matching objects.
+    """
     server.create(WIDGETS, widget("a", labels={"app": "web"}))
     server.create(WIDGETS, widget("b"))
     server.create(WIDGETS, widget("c", namespace="team-b", labels={"app": "web"}))
@@ -218,7 +220,7 @@ async def test_factory_rejects_use_before_start_and_after_stop(client):
 
 
 async def test_informer_outlives_the_task_that_requested_it(server: FakeApiServer, client):
-    """When the task that requested an informer ends, it should keep the informer running."""
+    """When an asyncio task gets an informer from an `InformerFactory` and then ends, the informer should keep running."""
     async with InformerFactory(client) as factory:
 
         async def ask() -> None:
@@ -231,8 +233,8 @@ async def test_informer_outlives_the_task_that_requested_it(server: FakeApiServe
 
 
 async def test_crash_of_one_informer_stops_the_factory(server: FakeApiServer, client):
-    """When one informer crashes, it should cancel the `async with` block, stop the others and raise the error
-    unwrapped.
+    """When one informer crashes inside `async with InformerFactory(...)`, the factory should cancel that block, stop
+    its other informers, and raise the original exception rather than an ExceptionGroup.
     """
 
     async def broken() -> None:
@@ -254,7 +256,9 @@ async def test_crash_of_one_informer_stops_the_factory(server: FakeApiServer, cl
 
 
 async def test_exception_in_the_block_propagates_unwrapped(client):
-    """When the `async with` block raises, it should propagate that exception without an ExceptionGroup."""
+    """When code inside `async with InformerFactory(...)` raises, the factory should propagate that exception without
+    wrapping it in an ExceptionGroup.
+    """
     with pytest.raises(LookupError):
         async with InformerFactory(client) as factory:
             factory.informer(WIDGETS)
@@ -262,7 +266,9 @@ async def test_exception_in_the_block_propagates_unwrapped(client):
 
 
 async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, client):
-    """When some informers cannot sync, the error should name each with its reason, and none that could."""
+    """When `factory.wait_for_sync` times out because two of three informers cannot list, it should raise a SyncError
+    that names only those two, each with its reason.
+    """
     server.faults.add(match("list", WIDGETS), faults.status_answer(503, "Busy", "later"), times=None)
     server.faults.add(match("list", CLUSTERS), faults.NoAnswer(), times=None)
     async with InformerFactory(client) as factory:
@@ -281,7 +287,9 @@ async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, c
 
 
 async def test_forbidden_list_fails_wait_for_sync_early(server: FakeApiServer, client):
-    """When an informer's lists keep getting 403, it should raise SyncError long before the timeout."""
+    """When an informer's LIST requests keep getting 403, `factory.wait_for_sync` should raise SyncError within seconds,
+    even if the caller gave it a one-hour timeout.
+    """
     server.forbid(WIDGETS, "list")
     async with InformerFactory(client) as factory:
         factory.informer(WIDGETS)
@@ -316,7 +324,9 @@ async def test_empty_factory_syncs_at_once(client):
 
 
 async def test_quarantined_lists_the_entries_of_all_informers_in_order(server: FakeApiServer, client):
-    """When several informers have invalid objects, it should return all of them from `quarantined()`, sorted."""
+    """When several informers have quarantined objects as invalid, `factory.quarantined()` should return all of those
+    objects, sorted by resource and then by namespace/name.
+    """
     for name in ("b", "a", "fine"):
         server.create(WIDGETS, widget(name, timeout="1m" if name == "fine" else "1"))
     server.create(CLUSTERS, {"metadata": {"name": "c"}, "spec": {"timeout": "2"}})
@@ -333,7 +343,9 @@ async def test_quarantined_lists_the_entries_of_all_informers_in_order(server: F
 
 
 async def test_exceeding_max_bad_prevents_the_sync(server: FakeApiServer, client):
-    """When more than `max_bad` objects are invalid, it should raise a SyncError that gives their number."""
+    """When an informer lists more invalid objects than its `max_bad` option allows, `wait_for_sync` should raise a
+    SyncError that says how many are invalid.
+    """
     for name in ("a", "b"):
         server.create(WIDGETS, widget(name, timeout="1"))
     async with InformerFactory(client, options=InformerOptions(max_bad=1)) as factory:
@@ -366,8 +378,10 @@ async def test_wrap_is_applied_before_validation(server: FakeApiServer, client):
             factory.informer(WIDGETS)
 
 
-async def test_metrics_tell_scopes_apart(client):
-    """When informers differ only in namespace, it should give their metrics different `informer` labels."""
+async def test_metrics_distinguish_informers_by_namespace(client):
+    """When two informers differ only in the namespace that they watch, their Prometheus metrics should have different
+    values for the `informer` label.
+    """
     registry = CollectorRegistry()
     options = InformerOptions(registry=registry, name="mine")
     async with InformerFactory(client, options=options) as factory:
@@ -379,10 +393,12 @@ async def test_metrics_tell_scopes_apart(client):
 
 
 @pytest.mark.parametrize("stream", [False, True])
-async def test_errors_logs_and_probes_tell_scopes_apart(
+async def test_errors_logs_and_probes_show_namespace_and_selectors(
     server: FakeApiServer, client, stream: bool, caplog: pytest.LogCaptureFixture
 ):
-    """When informers differ only in namespace or selectors, it should name those in errors, logs, probes and reprs."""
+    """When several informers watch the same resource, each informer's name should include its namespace and selectors
+    in errors, logs, readiness output and `repr()`.
+    """
     server.faults.add(match("list"), faults.status_answer(500, "InternalError", "no"), times=None)
     server.faults.add(match("watch"), faults.status_answer(500, "InternalError", "no"), times=None)
     options = InformerOptions(initial_list="stream" if stream else "list")
@@ -519,7 +535,9 @@ async def test_each_object_belongs_to_exactly_one_shard(server: FakeApiServer, s
 
 
 async def test_tuple_as_shard_raises_type_error(client):
-    """When `shard` is a tuple, it should raise a TypeError that suggests `Shard(...)`."""
+    """When `factory.informer` is called with the plain tuple `shard=(0, 3)`, it should raise a TypeError that suggests
+    `shard=Shard(0, 3)`.
+    """
     async with InformerFactory(client) as factory:
         with pytest.raises(TypeError, match=r"write shard=Shard\(0, 3\)"):
             factory.informer(WIDGETS, shard=(0, 3))  # type: ignore[call-overload]

@@ -29,7 +29,9 @@ STOPPED_IN_CHILD = (
 
 
 def test_forked_child_reports_stopped_and_serves_reads():
-    """When a process with a running informer forks, it should report `stopped` in the child, and still serve reads."""
+    """When a process forks while an informer is running, the child's copy of the informer should report `stopped` and
+    keep its cache readable. The parent's informer should stay `live`.
+    """
     source = """
 async def main():
     await start()

@@ -140,7 +140,9 @@ async def test_leaving_changes_early_releases_its_queue_and_reader():
 
 
 async def test_timeout_while_reading_changes_loses_nothing():
-    """When a wait for the next change times out, it should neither lose a change nor end the iteration."""
+    """When `asyncio.timeout` interrupts a caller waiting on the async iterator `informer.changes()`, the iterator
+    should stay usable and lose no events.
+    """
     fake, received = source("a"), []
     async with SharedInformer(fake) as informer, informer.changes() as changes:
         for number in range(5):

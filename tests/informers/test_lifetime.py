@@ -127,7 +127,9 @@ async def test_crash_is_reported_by_on_failure_and_stopped(host, form: str, capl
 
 
 async def test_handler_can_call_stop(host) -> None:
-    """When a handler calls `stop()` on its informer or factory, it should stop without a deadlock or a leaked task."""
+    """When an event handler calls `stop()` on its own informer or factory, that informer or factory should stop without
+    a deadlock or a leaked task.
+    """
     host, informer_of = host()
     await host.start()
     informer_of().add_handler(on_add=lambda _: host.stop())
@@ -137,7 +139,9 @@ async def test_handler_can_call_stop(host) -> None:
 
 
 async def test_cancelling_all_tasks_is_not_a_failure(host, caplog: pytest.LogCaptureFixture) -> None:
-    """When all tasks are cancelled, as at the end of `asyncio.run`, it should not report a failure."""
+    """When an informer's background tasks are cancelled together, as at the end of `asyncio.run`, the informer should
+    stop without calling `on_failure` or logging a warning.
+    """
     failures: list[BaseException] = []
     host, informer_of = host(failures.append)
     await host.start()
@@ -167,7 +171,9 @@ async def test_cancelled_start_leaves_nothing_running(host) -> None:
 
 
 async def test_stop_during_start_stops_cleanly(host) -> None:
-    """When `stop()` is called during `start()`, it should return from both and leave no task running."""
+    """When `stop()` is called on an informer or factory whose `start()` is still running, both calls should return
+    normally and leave no task running.
+    """
     host, _ = host()
     starting = asyncio.create_task(host.start())
     await asyncio.sleep(0)
@@ -188,7 +194,9 @@ async def test_informer_of_a_factory_cannot_be_stopped_directly(server: FakeApiS
 
 
 async def test_stop_inside_async_with_raises() -> None:
-    """When `stop()` is called inside `async with`, it should raise an error that says to exit the block."""
+    """When `informer.stop()` is called inside the informer's own `async with` block, it should raise a RuntimeError
+    that says to exit the block instead.
+    """
     async with SharedInformer(source("a")) as informer:
         with pytest.raises(RuntimeError, match="exit the `async with` block"):
             await informer.stop()
@@ -196,7 +204,9 @@ async def test_stop_inside_async_with_raises() -> None:
 
 
 async def test_open_client_does_not_retain_a_stopped_cache(server: FakeApiServer) -> None:
-    """When a factory stops and its client keeps a pooled connection, it should free the cached objects."""
+    """When an informer factory has stopped and is no longer referenced, its cached objects should be garbage-collected,
+    even if its API client still has a pooled connection open.
+    """
 
     class Value:
         pass

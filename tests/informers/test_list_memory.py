@@ -95,7 +95,7 @@ class Subclass(ApiListerWatcher):
 
 
 @pytest.mark.parametrize("subclass", [False, True])
-async def test_wrappers_get_whole_pages(subclass: bool) -> None:
+async def test_wrapper_can_filter_the_items_of_a_list_page(subclass: bool) -> None:
     """When a wrapper or subclass of ApiListerWatcher removes items from the pages that `list()` returns, the informer
     should cache only the remaining items.
     """
@@ -109,7 +109,9 @@ async def test_wrappers_get_whole_pages(subclass: bool) -> None:
 
 
 async def test_truncated_list_response_adds_nothing_to_the_cache() -> None:
-    """When a list response is truncated after some objects were decoded, it should cache none of them."""
+    """When a LIST response is cut off partway, the informer should discard the objects already decoded from it and
+    cache only the result of the retry.
+    """
     torn = json.dumps({"items": [{"metadata": {"name": name, "namespace": "a"}} for name in "xyz"]})[:-5]
     decoded: list[str] = []
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:

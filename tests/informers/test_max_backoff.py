@@ -64,13 +64,17 @@ async def test_delay_doubles_up_to_max_backoff(jitter, options, expected, verb):
 
 
 async def test_jitter_is_added_at_max_backoff(jitter):
-    """When the delay has reached max_backoff, it should still add jitter, so that informers do not retry together."""
+    """When an informer's retry delay has grown to `max_backoff`, the informer should still add jitter on top, so that
+    many informers do not retry at the same moment.
+    """
     jitter(0.5)
     assert await delays(InformerOptions(max_backoff=1), [UNAVAILABLE] * 3) == pytest.approx([1.2, 1.5, 1.5])
 
 
 async def test_retry_after_overrides_max_backoff(jitter):
-    """When the server asks for a longer delay than max_backoff, it should wait that long."""
+    """When an informer gets a 429 with `Retry-After: 20`, it should wait the full 20 s, even though its `max_backoff`
+    is 1 s.
+    """
     jitter(0.0)
     errors = [ApiError("slow down", status=429, retry_after=20), UNAVAILABLE]
     assert await delays(InformerOptions(max_backoff=1), errors) == pytest.approx([20, 1])
@@ -91,7 +95,7 @@ async def test_max_backoff_caps_the_rate_limit_interval(max_backoff, period):
 
 @pytest.mark.parametrize("wrong", [0, -1, 0.5, math.inf, math.nan, None, "1"])
 def test_invalid_max_backoff_raises_value_error(wrong):
-    """When max_backoff is not a finite number of at least 1, it should raise ValueError."""
+    """When `max_backoff` is below 1 second or is not a finite number, `InformerOptions` should raise ValueError."""
     with pytest.raises(ValueError, match="max_backoff must be a finite number of seconds and at least 1, not "):
         InformerOptions(max_backoff=wrong)
 
@@ -122,8 +126,10 @@ def test_older_pickle_of_a_subclass_gets_the_default_max_backoff():
     assert loaded == TeamOptions("shop")
 
 
-def test_getattr_of_a_mixin_is_still_called():
-    """When a subclass of InformerOptions has a mixin with `__getattr__`, it should still call that method."""
+def test_options_subclass_falls_back_to_getattr_of_its_mixin():
+    """When a class inherits from both `InformerOptions` and a mixin, reading an unknown attribute should call the
+    mixin's `__getattr__`, although `InformerOptions` defines its own `__getattr__` too.
+    """
 
     class Regional:
         def __getattr__(self, name):

@@ -112,7 +112,9 @@ VALID_HANDLERS: dict[str, Callable[..., Any]] = {
 @pytest.mark.parametrize("what", VALID_HANDLERS)
 @pytest.mark.parametrize("function", [only_keywords, nothing, three])
 async def test_handler_with_a_wrong_signature_is_rejected(what: str, function: Callable[..., Any]) -> None:
-    """When a handler cannot accept the arguments it would get, it should raise TypeError from `add_handler`."""
+    """When `add_handler` is given a callback that takes the wrong number of positional arguments, `add_handler` should
+    raise TypeError at once.
+    """
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         informer.add_handler(**{what: VALID_HANDLERS[what]})  # type: ignore[arg-type]  # one of five
         with pytest.raises(TypeError, match=rf"{what} must accept \d positional argument.* but its signature is"):
@@ -131,7 +133,9 @@ async def test_non_callable_handler_is_rejected() -> None:
 
 
 async def test_unusable_failure_callbacks_are_rejected_at_construction() -> None:
-    """When `on_unhealthy` or `on_failure` is not a function of one argument, it should raise TypeError at once."""
+    """When `InformerOptions(on_unhealthy=...)` is given anything but a function of one argument, the constructor should
+    raise TypeError. The same applies to `on_failure` of an informer or factory.
+    """
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         for make in (
             lambda function: InformerOptions(on_unhealthy=function),
@@ -178,7 +182,9 @@ async def test_wait_for_version_rejects_none() -> None:
 
 
 async def test_kopf_style_handler_is_rejected_with_its_signature() -> None:
-    """When a handler expects kopf's keyword arguments, it should raise a TypeError that shows its signature."""
+    """When an event handler expects kopf's keyword arguments, `add_handler` should raise a TypeError that shows the
+    handler's signature.
+    """
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(
             TypeError, match=r"on_add must accept 1 positional argument, but its signature is kopf_style\("

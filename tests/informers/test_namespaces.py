@@ -158,7 +158,10 @@ async def test_forbidden_namespace_is_named_and_others_stay_readable(
 async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When a namespace is added or removed, it should add or drop its objects in the cache, quarantine and handlers."""
+    """When `add_namespace` or `remove_namespace` is called on a running informer, the informer should cache or drop
+    that namespace's objects and notify its handlers. Invalid objects in a removed namespace should no longer be
+    reported.
+    """
     server.create(WIDGETS, widget("a", "bad", timeout="1"))
     informer = factory.informer(WIDGETS, namespace=["a"], checks=[TIMEOUT_CHECK])
     index = informer.add_index("tag", by_spec("tags"))
@@ -201,8 +204,9 @@ async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
 
 
 async def test_merged_changes_are_counted(server: FakeApiServer) -> None:
-    """When a multi-namespace informer merges queued updates for a slow consumer, it should count them in
-    `informer_merged_changes_total`, even after its first namespace was removed.
+    """When a multi-namespace informer merges queued updates for a slow consumer, it should increment
+    `informer_merged_changes_total`. The metric is labelled by namespace, and should keep working after the informer
+    stops watching its original namespaces.
     """
     registry = CollectorRegistry()
     options = InformerOptions(max_backlog=3, registry=registry)
@@ -254,8 +258,8 @@ READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
 async def test_reads_in_other_threads_survive_concurrent_additions(
     factory: InformerFactory, read: Callable[..., object]
 ) -> None:
-    """When another thread is reading the state of a factory or informer while an informer and a namespace are added,
-    the read should not raise, wherever the addition interrupts it.
+    """When a factory gains an informer and an informer gains a namespace, a concurrent status read from another thread,
+    such as a readiness probe, should not raise.
     """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
@@ -292,7 +296,9 @@ async def test_wait_in_one_namespace_ignores_the_others(server: FakeApiServer, f
 async def test_removing_a_namespace_unblocks_waits_on_all_namespaces(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When a namespace is removed during `wait_for_version` or `relist`, it should wait only for the remaining ones."""
+    """When `wait_for_version` and `relist` are stuck because one of an informer's namespaces returns 403, both calls
+    should return once `informer.remove_namespace` drops that namespace.
+    """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
     forbid(server, "b")
@@ -379,7 +385,9 @@ async def test_crash_in_one_namespace_is_reported_by_changes_and_stopped(server:
 
 
 async def test_wait_for_sync_ignores_a_removed_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When a forbidden namespace is removed during `wait_for_sync`, it should wait only for the remaining ones."""
+    """When `informer.remove_namespace` drops a namespace that returns 403, a pending `wait_for_sync` call should wait
+    only for the informer's remaining namespace.
+    """
     forbid(server, "b")
     server.faults.add(match("list", WIDGETS, namespace="a"), faults.Delay(5))
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
@@ -537,7 +545,9 @@ async def test_namespace_added_during_its_removal_is_watched(server: FakeApiServ
 async def test_invalid_namespace_lists_are_rejected(
     factory: InformerFactory, resource: Any, namespace: list[str], message: str
 ) -> None:
-    """When the namespace list is empty, has an invalid name or is given for a cluster-scoped kind, it should raise."""
+    """When `factory.informer(namespace=[...])` gets an empty list, an invalid namespace name or a cluster-scoped
+    resource, it should raise ValueError.
+    """
     with pytest.raises(ValueError, match=message):
         factory.informer(resource, namespace=namespace)
     with pytest.raises(TypeError, match=r"pass namespace=\[…\] to factory"):
@@ -566,8 +576,8 @@ STEPS = st.lists(
 @settings(max_examples=30)
 @given(STEPS)
 def test_handlers_converge_after_any_sequence_of_namespace_changes(steps: list[tuple[str, str]]) -> None:
-    """When namespaces and objects are added and removed in any order, it should give each handler a consistent event
-    sequence that ends in the server's state.
+    """When an informer starts and stops watching namespaces at random while objects are created and deleted, each
+    handler should get a consistent event sequence that ends in the server's state.
     """
 
     async def main() -> None:
@@ -642,7 +652,9 @@ async def test_health_is_reported_per_namespace(server: FakeApiServer, factory: 
 
 
 async def test_wait_for_version_fails_when_its_namespace_is_removed(factory: InformerFactory) -> None:
-    """When the namespace of a pending `wait_for_version` is removed, it should raise InformerError."""
+    """When an informer stops watching namespace `a` because of `remove_namespace`, a pending `wait_for_version(...,
+    namespace="a")` call should raise InformerError.
+    """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     waiting = asyncio.create_task(informer.wait_for_version("9999", timeout=60, namespace="a"))
     await asyncio.sleep(1)
@@ -685,8 +697,8 @@ async def test_invalid_objects_are_not_blamed_on_a_past_outage(server: FakeApiSe
 
 
 async def test_wait_until_rejects_another_namespace(factory: InformerFactory) -> None:
-    """When an informer watches only namespace `a` and `wait_until` is called for `b/b1`, the call should raise
-    NotFollowedError instead of treating the object as deleted.
+    """When `informer.wait_until` is asked to wait for an object's deletion in an unwatched namespace, it should raise
+    NotFollowedError instead of treating the uncached object as deleted.
     """
     with pytest.raises(NotFollowedError, match="does not follow 'b'"):
         await factory.informer(WIDGETS, namespace="a").wait_until("b/b1", lambda obj: obj is None)
@@ -699,9 +711,8 @@ async def test_wait_until_rejects_another_namespace(factory: InformerFactory) ->
 async def test_a_scale_is_not_rejected_for_its_labels(
     server: FakeApiServer, factory: InformerFactory, namespace: Any, labels: str, expected: bool | None
 ) -> None:
-    """When `informer.selects(obj)`, which tells whether an object matches the informer's filters, gets a Scale
-    subresource, it should compare the namespace. For a label selector it should return None (unknown), because a Scale
-    has no labels.
+    """When `informer.selects` is asked whether a Scale subresource matches the informer's label selector, it should
+    return None (unknown), because a Scale has no labels. For a Scale in an unwatched namespace, it should return False.
     """
     server.patch(WIDGETS, "a1", {"metadata": {"labels": {"x": "y"}}}, namespace="a")
     informer = factory.informer(WIDGETS, namespace=namespace, label_selector=labels)

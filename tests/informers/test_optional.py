@@ -69,8 +69,9 @@ async def test_optional_kind_is_watched_while_installed_and_empty_otherwise(
 async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
     server: FakeApiServer, factory: InformerFactory, trouble: str
 ) -> None:
-    """When the list of an `optional=True` informer gets a 403, or a 404 that may come from a proxy or a starting API
-    server, the informer should report `failing` instead of concluding that the CRD is not installed.
+    """When an informer tolerates a missing CRD (`optional=True`) and its LIST gets an inconclusive error, it should
+    report `failing` instead of "not installed". Examples are a 403, a proxy's 404, and a 404 from an API server that is
+    still starting.
     """
     match trouble:
         case "forbidden":
@@ -135,9 +136,12 @@ async def test_wrong_scope_fails_the_sync_with_a_hint(factory: InformerFactory) 
         await asyncio.wait_for(informer.wait_for_sync(), 100)
 
 
-async def test_wrong_scope_is_noticed_after_installation(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When an `optional=True` informer watches one namespace and its CRD is later installed as cluster-scoped, the
-    informer should report `failing` with that reason until the CRD is uninstalled.
+async def test_namespaced_informer_fails_if_its_crd_is_installed_cluster_scoped(
+    server: FakeApiServer, factory: InformerFactory
+) -> None:
+    """When a single-namespace informer tolerates a missing CRD (`optional=True`) and the CRD is then installed as
+    cluster-scoped, the informer should report `failing` with an "is cluster-scoped" error. It should recover once the
+    CRD is uninstalled.
     """
     informer = factory.informer(WIDGETS, namespace="a", optional=True)
     await informer.wait_for_sync()

@@ -32,10 +32,10 @@ async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> Non
 
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])
-async def test_deleting_a_never_valid_object_triggers_a_singleton(how: str) -> None:
-    """When an object that was never valid is deleted or its namespace is no longer watched, the informer should trigger
-    a singleton, which is a reconciler for the whole collection. Ordinary handlers, which never saw an add, should get
-    no delete event.
+async def test_deleting_a_never_valid_object_triggers_a_collection_reconcile(how: str) -> None:
+    """When an always-invalid object is deleted or its namespace stops being watched, a reconciler for the whole
+    collection (`manager.singleton`) should run again. Event handlers should get no delete event, because they never got
+    an add.
     """
     counts, changes = [], []
 
@@ -65,8 +65,9 @@ async def test_deleting_a_never_valid_object_triggers_a_singleton(how: str) -> N
 
 
 async def test_deleting_a_never_valid_budget_resumes_predictions() -> None:
-    """When a PDB that was always invalid is deleted, `BudgetIndex.verdict()`, which predicts whether a pod can be
-    evicted, should change from "unknown" to "allowed" for a pod in that namespace.
+    """When an always-invalid PDB is deleted from a pod's namespace, `BudgetIndex.verdict` should change its prediction
+    for that pod's eviction from "unknown" to "allowed". Until then, it cannot tell whether the unreadable PDB protects
+    the pod.
     """
     pod = {"metadata": {"name": "p", "namespace": "a", "uid": "1", "labels": {}}, "status": {"phase": "Running"}}
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)

@@ -213,7 +213,9 @@ async def test_informer_used_by_a_controller_cannot_be_removed(server: FakeApiSe
 
 
 async def test_informer_used_by_a_drainer_cannot_be_removed(server: FakeApiServer, factory) -> None:
-    """When a Drainer has started its informers, none of them should be removable."""
+    """When a node drain is using one of a factory's informers, `factory.remove_informer` should raise RuntimeError for
+    that informer.
+    """
     server.create(NODES, {"metadata": {"name": "node-a"}})
     server.create(PODS, named("shop/web") | {"spec": {"nodeName": "node-a"}})
     await Drainer(factory, wake=lambda _: None, force=True).step("node-a")

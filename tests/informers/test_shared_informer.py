@@ -31,7 +31,9 @@ from tests.support import WIDGETS, Replay, degraded, names, short, source
 
 
 async def test_exit_stops_all_tasks_watches_and_requests():
-    """When the `async with` block exits, it should stop all tasks, watches and requests, and keep the cache readable."""
+    """When an `async with informer` block exits, the informer should stop all its tasks, watches and requests, and keep
+    its cache readable.
+    """
     fake = source("a")
     informer = SharedInformer(fake)
     async with informer as entered:
@@ -93,7 +95,9 @@ async def test_stop_interrupts_a_backoff():
 
 @pytest.mark.ticking_too
 async def test_informer_recovers_from_list_and_watch_errors():
-    """When lists and watches fail with network, API or unexpected errors, it should retry and recover."""
+    """When an informer's lists and watches fail with network errors, API errors or unexpected exceptions, the informer
+    should keep retrying until it recovers.
+    """
     fake = source("a")
     errors = [
         CONNECTION_REFUSED,
@@ -119,7 +123,9 @@ async def test_informer_recovers_from_list_and_watch_errors():
 
 
 async def test_crash_cancels_the_block_and_raises_the_cause():
-    """When an internal task crashes, it should cancel the `async with` block, raise the error and report `stopped`."""
+    """When one of an informer's background tasks crashes, the informer should cancel the body of the caller's `async
+    with informer` block, raise the task's exception and report `stopped`.
+    """
     fake = source("a")
     informer = SharedInformer(fake)
     crash_after(informer, 10)
@@ -198,7 +204,9 @@ async def test_crash_during_wait_for_sync_raises_the_cause():
 
 
 async def test_exception_in_the_block_propagates_unwrapped():
-    """When the `async with` block raises, it should add no ExceptionGroup of its own, even inside a TaskGroup."""
+    """When code inside an `async with informer` block raises, the informer should let the exception propagate without
+    wrapping it in an ExceptionGroup.
+    """
     with pytest.raises(LookupError):
         async with SharedInformer(source("a")) as informer:
             await informer.wait_for_sync(timeout=10)
@@ -211,7 +219,9 @@ async def test_exception_in_the_block_propagates_unwrapped():
 
 
 async def test_enclosing_timeout_stops_the_informer():
-    """When an enclosing `asyncio.timeout` expires, it should stop and let TimeoutError propagate."""
+    """When an `asyncio.timeout` around an `async with informer` block expires, the informer should stop its tasks and
+    the caller should get TimeoutError.
+    """
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(50), SharedInformer(source("a")):
             await asyncio.sleep(HOUR)
@@ -219,7 +229,9 @@ async def test_enclosing_timeout_stops_the_informer():
 
 
 async def test_cancellation_stops_the_informer_and_propagates():
-    """When the task that entered the informer is cancelled, it should stop and propagate the cancellation."""
+    """When a task is cancelled inside an `async with informer` block, the informer should stop without reporting a
+    failure and let CancelledError propagate.
+    """
     informer = SharedInformer(source("a"))
 
     async def main() -> None:
@@ -270,7 +282,9 @@ async def test_relist_updates_the_cache_and_delivers_missed_changes():
 
 
 async def test_resync_redelivers_valid_objects_without_requests():
-    """When `resync_period` elapses, it should deliver each valid object as a resync update, without any request."""
+    """When `resync_period` elapses, the informer should send its handlers an update event for each valid cached object,
+    without making any API request.
+    """
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
     received: list = []
@@ -329,7 +343,9 @@ async def test_name_appears_escaped_and_truncated_in_messages(given: str, name: 
 
 
 async def test_relist_does_not_interrupt_running_handlers():
-    """When a relist interrupts the watch while handlers are running, it should let them finish and get later events."""
+    """When the informer relists while event handlers are running, those handlers should run to completion and keep
+    receiving later events.
+    """
     gate = asyncio.Event()
     received: dict[int, list[str]] = {}
 
@@ -378,7 +394,9 @@ async def test_add_handler_and_relist_raise_during_shutdown():
 
 
 async def test_long_outage_keeps_the_cache_and_recovers():
-    """When the server is down for 30 minutes, it should keep the cache, report `failing` and then recover."""
+    """When the API server is down for 30 minutes, the informer should report `failing`, keep serving its cache, and
+    catch up once the server is back.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         server.create(WIDGETS, {"metadata": {"name": "a"}})
         async with SharedInformer(ApiListerWatcher(client, WIDGETS)) as informer:
@@ -401,7 +419,9 @@ async def test_long_outage_keeps_the_cache_and_recovers():
 
 @pytest.mark.parametrize("error", [LookupError("a bug in the callback"), asyncio.CancelledError()], ids=repr)
 async def test_on_unhealthy_is_called_once_per_outage(error: BaseException):
-    """When an outage outlasts `unhealthy_after`, it should call `on_unhealthy` once, even if an earlier call raised."""
+    """When an API server outage lasts longer than `unhealthy_after`, the informer should call the user's `on_unhealthy`
+    callback once. A second outage should cause a second call, even if the first call raised.
+    """
     fake = source("a")
     received: list[tuple[float, str]] = []
 
@@ -430,8 +450,8 @@ async def test_on_unhealthy_is_called_once_per_outage(error: BaseException):
 
 @pytest.mark.parametrize("start", [1010.5302667555535, 3945.0112899127585, 3542.1324412499093])
 async def test_rounding_does_not_make_the_unhealthy_timer_spin(start: float):
-    """When floating-point rounding makes an outage appear a fraction shorter than `unhealthy_after` as the timer fires,
-    the informer should call `on_unhealthy` once instead of busy-looping.
+    """When the API server has been silent for `unhealthy_after` seconds, the informer should call `on_unhealthy` once.
+    It should not busy-loop if floating-point rounding makes the elapsed time look slightly too short.
     """
     loop, received, clock_reads = asyncio.get_running_loop(), [], count()
 
@@ -451,7 +471,9 @@ async def test_rounding_does_not_make_the_unhealthy_timer_spin(start: float):
 
 
 async def test_stop_cancels_a_running_on_unhealthy():
-    """When the informer ends during a call of `on_unhealthy`, it should cancel the call and not wait for it."""
+    """When an informer stops while the user's outage callback, `on_unhealthy`, is still running, the informer should
+    cancel the callback instead of waiting for it.
+    """
     fake = source()
     fake.fail_lists(*[CONNECTION_REFUSED] * 1000)
     options = InformerOptions(on_unhealthy=lambda _: asyncio.sleep(HOUR), unhealthy_after=60)
@@ -481,20 +503,25 @@ async def test_stop_cancels_a_running_on_unhealthy():
     ],
 )
 def test_invalid_options_raise_value_error(options: dict, message: str):
-    """When an option is out of range, it should raise a ValueError with its name, its value and the valid values."""
+    """When `InformerOptions` gets an invalid value such as `resync_period=0`, it should raise a ValueError that names
+    the option, the given value and the allowed values.
+    """
     with pytest.raises(ValueError, match=message):
         InformerOptions(**options)
 
 
 def test_defaults_use_a_list_without_resync_or_metrics():
-    """When no options are given, it should start with a LIST, never resync and register no metrics."""
+    """When `InformerOptions` is created without arguments, it should default to an ordinary initial LIST, no resync and
+    no metrics registry.
+    """
     options = InformerOptions()
     assert (options.initial_list, options.resync_period, options.registry) == ("list", None, None)
 
 
 async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
-    """When the informer is due to yield to the event loop because it has been running for too long, a lone watch event
-    should still reach its handler without any extra loop iterations.
+    """When a single watch event arrives, it should reach its handler in the same number of event loop iterations
+    whether or not the informer's time slice has expired. The time slice limits how long the informer runs before
+    yielding to other tasks.
     """
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()

@@ -8,7 +8,9 @@ from tests.support import TIMEOUT_CHECK, WIDGETS
 
 
 async def test_wait_until_finds_an_object_outside_the_inherited_namespace():
-    """When a subclass lists more namespaces than its base class, it should be possible to wait for their objects."""
+    """When an `ApiListerWatcher` subclass is created for namespace `a` but overrides `list()` to list all namespaces,
+    `informer.wait_until` should find an object in namespace `b`.
+    """
 
     class Wider(ApiListerWatcher):
         async def list(self, options):
@@ -22,7 +24,9 @@ async def test_wait_until_finds_an_object_outside_the_inherited_namespace():
 
 
 async def test_a_version_check_does_not_look_like_an_empty_list():
-    """When the reflector lists only to check the version, it should still let a subclass see the objects."""
+    """When the informer lists with `limit=1` only to learn the server's current resourceVersion, a user's override of
+    `DegradedListerWatcher.list` should still see the returned object instead of an empty page.
+    """
     pages = []
     bookmarks = [{"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": "1"}}}]
 

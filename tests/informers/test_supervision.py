@@ -149,7 +149,9 @@ TASKS = {
 
 @pytest.mark.parametrize("task", TASKS)
 async def test_cancelling_an_internal_task_fails_the_informer(task: str):
-    """When other code cancels one of the informer's tasks, it should stop with an InformerError."""
+    """When outside code cancels one of an informer's background tasks, the informer should stop with an InformerError
+    that mentions the cancellation.
+    """
     harness = Harness()
     async with expect_failure(harness.informer) as error:
         task_named(TASKS[task]).cancel()
@@ -158,7 +160,9 @@ async def test_cancelling_an_internal_task_fails_the_informer(task: str):
 
 
 async def test_cancelling_all_tasks_is_not_a_failure():
-    """When a program cancels all its tasks, it should propagate the cancellation and report no failure."""
+    """When a program cancels all its asyncio tasks at once, a running informer should stop without reporting a failure
+    and let CancelledError propagate.
+    """
     harness = Harness()
 
     async def main() -> None:
@@ -300,7 +304,9 @@ async def test_failure_to_start_a_handler_thread_fails_the_informer():
 
 
 async def test_crash_of_one_informer_stops_all_in_the_factory():
-    """When one informer of a factory crashes, it should stop every informer and raise that error from the block."""
+    """When one of a factory's informers crashes, the factory should stop all its informers and raise the exception from
+    the caller's `async with factory` block.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         factory = InformerFactory(client, options=InformerOptions(resync_period=600.0))
         with pytest.raises(Bug):
@@ -316,7 +322,9 @@ async def test_crash_of_one_informer_stops_all_in_the_factory():
 
 
 async def test_cancelling_one_informer_fails_the_factory():
-    """When other code cancels one informer's task, it should stop the factory with an error that names the informer."""
+    """When outside code cancels the task that runs one of a factory's informers, the factory should stop with an
+    InformerError that names that informer.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         factory = InformerFactory(client)
         with pytest.raises(InformerError, match=r"widgets.*cancelled"):

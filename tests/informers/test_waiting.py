@@ -21,7 +21,9 @@ from tests.support import WIDGETS, degraded, source
 
 
 async def test_wait_for_sync_returns_for_all_callers_once_synced():
-    """When the first list succeeds, it should return from every `wait_for_sync`, even one called after the stop."""
+    """When an informer's initial list succeeds, all pending `wait_for_sync` calls should return. Later calls should
+    return too, even after the informer has stopped.
+    """
     fake = source("a")
     fake.fail_lists(CONNECTION_REFUSED, CONNECTION_REFUSED)
     async with SharedInformer(fake) as informer:
@@ -32,7 +34,9 @@ async def test_wait_for_sync_returns_for_all_callers_once_synced():
 
 
 async def test_sync_timeout_reports_the_last_error():
-    """When transient errors outlast the timeout, it should raise a SyncError with the last error and keep retrying."""
+    """When `wait_for_sync` times out because lists keep getting 503, it should raise a SyncError that quotes the last
+    error. The informer should keep retrying in the background.
+    """
     fake = source("a")
     busy = ApiError("come back later", status=503, reason="ServiceUnavailable")
     fake.fail_lists(*[busy] * 5)
@@ -75,7 +79,9 @@ async def test_wait_with_a_timeout_tolerates_404():
 
 
 async def test_sync_timeout_says_that_the_server_has_not_responded():
-    """When the first list is still pending at the timeout, it should say so in the SyncError."""
+    """When `wait_for_sync` times out while the initial LIST is still pending, the call should raise a SyncError that
+    says "no answer from the server yet".
+    """
 
     class Silent(FakeListerWatcher):
         async def list(self, options, /):
@@ -88,7 +94,9 @@ async def test_sync_timeout_says_that_the_server_has_not_responded():
 
 
 async def test_sync_error_names_status_verb_and_resource():
-    """When a LIST over HTTP is forbidden, it should name the status, reason, verb and resource in the SyncError."""
+    """When the API server rejects an informer's LIST with 403, `wait_for_sync` should raise a SyncError that includes
+    "403 Forbidden", the verb and the resource.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         server.forbid(WIDGETS, "list")
         async with SharedInformer(ApiListerWatcher(client, WIDGETS)) as informer:
@@ -129,7 +137,9 @@ async def test_occasional_403_does_not_fail_a_wait_without_timeout():
 
 @pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
 async def test_waiting_on_an_unstarted_informer_raises(wait):
-    """When the informer was never started, it should raise InformerError instead of waiting forever."""
+    """When an informer was never started, `wait_for_sync`, `wait_for_version` and `relist` should raise InformerError
+    instead of waiting.
+    """
     with pytest.raises(InformerError, match=r"widgets.* not (started|running)"):
         await wait(SharedInformer(source()))
 
@@ -155,7 +165,9 @@ async def test_wait_for_version_returns_after_a_list_event_or_bookmark():
 
 
 async def test_wait_for_version_raises_on_timeout_or_a_malformed_version():
-    """When the resourceVersion never arrives or is malformed, it should raise TimeoutError or ValueError respectively."""
+    """When the cache does not reach a requested resourceVersion in time, `informer.wait_for_version` should raise
+    TimeoutError. For a malformed version such as "abc", it should raise ValueError.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -212,7 +224,9 @@ async def test_wait_until_detects_deletion_and_replacement(how: str):
 
 
 async def test_wait_until_timeout_describes_the_current_state():
-    """When `wait_until` times out, it should say whether the object exists, is missing or is quarantined."""
+    """When `informer.wait_until` times out waiting for an object to meet a condition, its TimeoutError should say
+    whether the object exists, does not exist, or exists but is invalid.
+    """
     fake = source("a")
     fake.create("bad", {"timeout": "1"})
     async with SharedInformer(degraded(fake)) as informer:
@@ -234,7 +248,9 @@ async def test_wait_until_timeout_describes_the_current_state():
 
 
 async def test_wait_until_rejects_a_coroutine_function():
-    """When the predicate is a coroutine function, it should raise TypeError instead of treating its result as true."""
+    """When `informer.wait_until` is given an `async def` predicate, the call should raise TypeError instead of treating
+    the unawaited coroutine as true.
+    """
 
     async def ready(_: KubeObject | None) -> bool:
         return False
@@ -246,7 +262,9 @@ async def test_wait_until_rejects_a_coroutine_function():
 
 @pytest.mark.parametrize("seconds", [None, 60])
 async def test_wait_until_propagates_a_timeout_error_of_the_predicate(seconds: float | None):
-    """When the predicate raises TimeoutError, it should propagate that error instead of reporting its own timeout."""
+    """When a predicate passed to `informer.wait_until` raises TimeoutError, the caller should get that error, not a
+    message that the wait itself timed out.
+    """
 
     def ready(_: KubeObject | None) -> bool:
         raise TimeoutError("the pod is overdue")
@@ -257,7 +275,9 @@ async def test_wait_until_propagates_a_timeout_error_of_the_predicate(seconds: f
 
 
 async def test_predicate_error_reaches_only_the_caller_of_wait_until():
-    """When the predicate raises, at once or on a later event, it should raise in the caller and keep the informer live."""
+    """When a predicate passed to `informer.wait_until` raises, immediately or on a later watch event, the caller should
+    get the exception and the informer should keep running.
+    """
     fake = source("a")
     async with SharedInformer(fake) as informer:
         await informer.wait_for_sync(timeout=10)

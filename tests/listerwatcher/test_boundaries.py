@@ -9,8 +9,8 @@ from tests.listerwatcher.test_list_watch import scripted
 
 
 def test_silence_limit_grows_with_the_number_of_watches():
-    """When a client has 100 other watches, the time after which a silent watch is reconnected (`watch_silence`) should
-    be 20 s longer, so that many watches do not flood the server with reconnections.
+    """When a watch shares its client with 100 other watches, its idle timeout should be 20 s longer than that of a lone
+    watch. This keeps idle watches from flooding the server with reconnections.
     """
     assert timeouts.watch_silence(100) - timeouts.watch_silence(0) == 20
 

@@ -144,7 +144,9 @@ async def test_expired_version_causes_a_relist_without_a_warning(caplog: pytest.
 
 
 async def test_continue_token_is_passed_back_to_the_list_function() -> None:
-    """When the list function returns a continue token, it should be called again with that token."""
+    """When a user's list function in a `ListWatch` returns a continue token, the informer should call the function
+    again with that token and cache both pages.
+    """
 
     async def list_objects(options):
         if options.continue_token == "7":
@@ -207,7 +209,9 @@ async def test_rows_without_a_name_are_skipped_and_logged(
 
 @pytest.mark.parametrize("number", [7, 0, -1, 2**70, HTTPStatus.OK])
 async def test_integer_name_and_namespace_become_strings(number: int) -> None:
-    """When a row's name and namespace are integers, they should become strings, and its other fields should not."""
+    """When a custom list function returns an object whose name and namespace are integers, `ListWatch` should convert
+    both to strings and leave other integers, such as the uid, unchanged.
+    """
     row = {"metadata": {"name": number, "namespace": number, "uid": number, "resourceVersion": 1}, "id": 7}
     (item,) = (await scripted(row, resource=evolve(HOSTS, namespaced=True)).list(ListOptions())).items
     assert (item.key, item.object["metadata"]["uid"], item.object["id"]) == (f"{number:d}/{number:d}", number, 7)
@@ -215,7 +219,7 @@ async def test_integer_name_and_namespace_become_strings(number: int) -> None:
 
 @pytest.mark.parametrize("decode", [None, lambda obj: {"port": obj.get("port")}])
 @pytest.mark.parametrize(("options", "port"), [({}, None), ({"partial_deletes": True}, 22)])
-async def test_partial_deletes_selects_the_delivered_object(decode, options, port) -> None:
+async def test_partial_deletes_option_gives_handlers_the_last_cached_object(decode, options, port) -> None:
     """When a custom watch function yields a DELETED event with only a name and a version, handlers should receive the
     last cached object if `partial_deletes=True`, and otherwise the event's incomplete object.
     """
@@ -231,8 +235,8 @@ async def test_partial_deletes_selects_the_delivered_object(decode, options, por
 
 
 async def test_missing_namespace_logs_a_hint(caplog: pytest.LogCaptureFixture) -> None:
-    """When a resource is declared as namespaced but its rows have no namespace, `ListWatch` should skip the rows and
-    log a hint to pass `namespaced=False`.
+    """When a custom list function returns an object without a namespace for a namespaced resource, `ListWatch` should
+    skip the object and log a hint to pass `namespaced=False`.
     """
     page = await scripted(host(), resource=evolve(HOSTS, namespaced=True)).list(ListOptions())
     assert page.unidentifiable == 1
@@ -240,8 +244,8 @@ async def test_missing_namespace_logs_a_hint(caplog: pytest.LogCaptureFixture) -
 
 
 async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFixture) -> None:
-    """When the `metadata` function of a `ListWatch`, which extracts a row's name and version, raises an exception for a
-    watch event, the informer should log the error, relist and keep running.
+    """When `ListWatch` cannot get an object's name from a watch event because the user's `metadata=` callback raises,
+    the informer should log the error, relist and keep running.
     """
     table = Table("a")
     async with SharedInformer(table.source()) as informer:
@@ -263,9 +267,12 @@ async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFix
         ({"note": "\ud800"}, "cannot be encoded as JSON: UnicodeEncodeError"),
     ],
 )
-async def test_unconvertible_row_is_quarantined(columns, problem: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a row from a `ListWatch` has a name but lacks a resource version or cannot be encoded as JSON, the informer
-    should quarantine the row until it is fixed, instead of reporting it as deleted.
+async def test_unconvertible_object_is_quarantined_as_invalid(
+    columns, problem: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an object from a custom `ListWatch` lacks a resourceVersion or cannot be encoded as JSON, the informer
+    should quarantine it as invalid instead of reporting it as deleted. Once fixed, the object should reach handlers
+    again.
     """
     table, seen = Table("a", "b"), Replay()
     async with SharedInformer(table.source()) as informer:
@@ -283,8 +290,8 @@ async def test_unconvertible_row_is_quarantined(columns, problem: str, caplog: p
 
 
 async def test_errors_reveal_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
-    """When a `ListWatch` serves a resource with `sensitive=True`, its logs and errors should quote neither an exception
-    message from the user's `metadata` function nor the message of an ERROR event.
+    """When a resource is marked `sensitive=True`, `ListWatch` should keep messages that may contain secrets out of its
+    logs and errors. This covers ERROR watch events and exceptions from a user's callback for extracting metadata.
     """
     error = {"type": "ERROR", "object": {"code": 500, "message": "hunter2"}}
     source = scripted(
@@ -306,9 +313,11 @@ def as_a_whole(_obj):
     [{"checks": [checks.duration("timeout")]}, {"checks": [as_a_whole]}, {"decode": lambda one: one["absent"]}],
     ids=["a field", "a whole object", "no field"],
 )
-async def test_quarantined_row_gets_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> None:
-    """When `DegradedListerWatcher` quarantines a row from a `ListWatch`, it should suggest no kubectl command, because
-    the row is not in a cluster.
+async def test_invalid_object_from_a_list_watch_gets_no_kubectl_command(
+    options, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an object from a custom `ListWatch` fails validation, the log should not suggest a kubectl command to fix
+    it. `ListWatch` is for data outside Kubernetes, such as database rows.
     """
     wrapper = DegradedListerWatcher(scripted(host(timeout="1")), **options)
     await wrapper.list(ListOptions())
@@ -318,7 +327,9 @@ async def test_quarantined_row_gets_no_kubectl_command(options, caplog: pytest.L
 
 
 async def test_hanging_list_function_is_cancelled_and_retried(caplog: pytest.LogCaptureFixture) -> None:
-    """When the list function hangs, it should be cancelled and retried, with an error that names it."""
+    """When a user's list function in a `ListWatch` hangs, the informer should give up after 120 s, log that the
+    function did not return, and call it again.
+    """
     delays = [HOUR, 0]
 
     async def list_objects(_options):
@@ -444,8 +455,9 @@ async def test_unsuitable_functions_are_rejected() -> None:
 
 
 async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest.LogCaptureFixture) -> None:
-    """When a custom ListerWatcher happens to have an attribute `in_cluster=False`, as many clients do,
-    `DegradedListerWatcher` should still suggest `kubectl patch` commands for its invalid objects.
+    """When a custom ListerWatcher happens to have an attribute `in_cluster=False`, the log should still suggest
+    `kubectl patch` to fix its invalid objects. Many clients have such an attribute, and it does not mean that the
+    objects live outside Kubernetes.
     """
     source = FakeListerWatcher(WIDGETS)
     source.in_cluster = False
@@ -458,9 +470,9 @@ async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest
 
 
 @pytest.mark.parametrize("other_label", ["fine", object(), "\ud800"], ids=["string", "object", "surrogate"])
-async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
-    """When a row with the label `app=web` cannot be encoded as JSON, `lister.list(require_complete=True)` should raise
-    IncompleteError for the selector `app=web`, but not for `app=db`.
+async def test_unencodable_object_makes_only_matching_lists_incomplete(other_label: object) -> None:
+    """When a custom `ListWatch` returns an object labelled `app=web` that cannot be encoded as JSON,
+    `lister.list(require_complete=True)` should raise IncompleteError for the selector `app=web`, but not for `app=db`.
     """
     row = host(spec=object())
     row["metadata"]["labels"] = {"app": "web", "other": other_label}
@@ -471,9 +483,9 @@ async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
             informer.lister.list(label_selector="app=web", require_complete=True)
 
 
-async def test_a_timeout_within_a_transaction_loses_no_row(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a custom watch function times out partway through several rows that share one resource version, the informer
-    should still end up with all of those rows.
+async def test_watch_timeout_among_events_of_one_version_loses_no_object(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a custom watch function times out partway through five ADDED events that share one resourceVersion, the
+    informer should still end up caching all five objects.
     """
     monkeypatch.setattr(TimeSlice, "expired", lambda _: True)
     rows: list[dict[str, Any]] = []

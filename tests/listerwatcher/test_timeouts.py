@@ -46,7 +46,7 @@ async def test_timeout_error_names_request_timeout() -> None:
 
 @pytest.mark.parametrize("seconds", [0, float("nan"), float("inf")])
 def test_invalid_request_timeout_is_rejected(seconds: float) -> None:
-    """When `request_timeout` is out of range, it should raise ValueError."""
+    """When `request_timeout` is zero, NaN or infinite, `InformerOptions` should raise ValueError."""
     with pytest.raises(ValueError, match="request_timeout"):
         InformerOptions(request_timeout=seconds)
 

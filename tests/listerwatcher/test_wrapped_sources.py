@@ -62,9 +62,10 @@ async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer
         assert "repeats itself" in str(informer.health.last_error)
 
 
-async def test_options_are_plain_values(server: FakeApiServer) -> None:
-    """When a user's wrapper around the ListerWatcher copies `WatchOptions` by way of JSON, timeouts should still work
-    as usual: a watch whose events are all filtered out should not be mistaken for a dead connection.
+async def test_watch_stays_open_when_a_wrapper_copies_its_options(server: FakeApiServer) -> None:
+    """When a user's ListerWatcher wrapper passes on a JSON copy of `WatchOptions`, the informer should still detect
+    that the watch is receiving data and not reconnect. All events here are for an unwatched namespace, so only the
+    traffic shows that the connection is alive.
     """
     server.faults.add(match("watch"), faults.Script(*[faults.Wait(5), event("ADDED", widget())] * 6, End.STALL))
     options = InformerOptions(initial_list="auto")

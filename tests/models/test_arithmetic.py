@@ -62,7 +62,9 @@ def test_quantity_accepts_a_float_operand_but_not_a_string():
 
 
 def test_quantity_converts_exactly_unless_it_is_huge():
-    """When a quantity is formatted or converted to int, it should be exact, and raise OverflowError only if it is huge."""
+    """When a `Quantity` is formatted as a decimal or converted to int, the result should be exact. `int()` should
+    accept 1e1000 but raise OverflowError for 1e1001.
+    """
     assert f"{Quantity('1500m'):f}" == "1.500"
     assert int(Quantity("1e1000")) == 10**1000
     with pytest.raises(OverflowError):

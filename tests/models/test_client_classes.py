@@ -142,8 +142,8 @@ def test_subclass_gets_unshared_defaults_and_its_post_init(official):
 
 
 @pytest.mark.long
-def test_a_problem_names_the_key(official):
-    """When `exec` of a V1Probe is invalid, it should be reported under its JSON name, although the official client
-    gives the attribute another name.
+def test_decode_error_uses_the_json_name_not_the_attribute_name(official):
+    """When a probe with an invalid `exec.command` is decoded into the official client's V1Probe, the error should use
+    the JSON name `exec`, although the Python attribute has another name.
     """
     assert named(official.V1Probe, {"exec": {"command": "true"}}) == [("exec.command", '"true"')]

@@ -65,16 +65,18 @@ def test_msgspec_error_yields_the_field_path(spec, path, value, expected):
 
 @pytest.mark.parametrize("raw", [b"{}", b'{"metadata":{}}'])
 def test_missing_top_level_field_is_reported(raw):
-    """When a required top-level field is absent, it should be reported as missing."""
+    """When msgspec rejects an object because it has no `spec`, the informer's error report should name `spec` as
+    "required and missing".
+    """
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(raw, type=Widget)
     (problem,) = problems_of(caught.value, raw)
     assert (problem.path, problem.value, problem.reason) == (("spec",), "", "required and missing")
 
 
-def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
-    """When a user decodes only the spec, so that msgspec's error names `count` instead of `spec.count`, `problems_of`
-    should report no field path. A kubectl patch of `count` would change the wrong field.
+def test_error_path_relative_to_the_spec_is_not_reported():
+    """When a user decodes only an object's spec and msgspec rejects `count`, the informer's error report should give no
+    field path. The real path is `spec.count`, so `count` would point at the wrong field.
     """
     raw = b'{"spec":{"count":"x"}}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -84,9 +86,9 @@ def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
     assert "Expected `int`, got `str`" in problem.reason
 
 
-def test_unknown_field_has_no_command_since_no_value_would_help():
-    """When msgspec rejects an unknown field, `problems_of` should report no field path, so that no kubectl patch is
-    suggested. No new value would make that field valid.
+def test_unknown_field_is_reported_without_a_field_path():
+    """When msgspec rejects an object for having an unknown field, the informer's error report should give no field
+    path. Paths are used to suggest a `kubectl patch` with a new value, and no value would make this field valid.
     """
 
     class Strict(msgspec.Struct, forbid_unknown_fields=True):
@@ -219,8 +221,8 @@ class Range(msgspec.Struct):
     ],
 )
 def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
-    """When a msgspec error points at the whole spec instead of one value in it, no kubectl patch should be suggested,
-    because replacing the spec would also overwrite its valid values.
+    """When msgspec rejects a spec without naming one invalid value, the informer should not suggest its usual `kubectl
+    patch` to repair the object. Replacing the whole spec would also overwrite its valid values.
     """
     raw = f'{{"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -230,9 +232,9 @@ def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
     assert why in problem.no_command
 
 
-def test_invalid_root_key_quotes_nothing_of_the_object():
-    """When msgspec rejects the name of a top-level field, `problems_of` should not quote the whole object as the
-    invalid value.
+def test_invalid_top_level_field_name_does_not_dump_the_object():
+    """When msgspec rejects the name of a top-level field, the informer's error report should not quote the whole object
+    as the invalid value.
     """
     raw = b'{"password": 1}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -241,8 +243,8 @@ def test_invalid_root_key_quotes_nothing_of_the_object():
 
 
 def test_unresolvable_inner_path_reports_the_outer_map():
-    """When a msgspec error points at an entry of `it[...].sizes`, but no value in the object's map `it` has `sizes`,
-    `problems_of` should report the map `it` as the invalid field.
+    """When a msgspec error points into a nested map that the object does not contain, the informer's error report
+    should name the enclosing map as the invalid field.
     """
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -250,9 +252,9 @@ def test_unresolvable_inner_path_reports_the_outer_map():
     assert [one.path for one in problems_of(caught.value, b'{"it": {"a": {}}}', None)] == [("it",)]
 
 
-def test_path_missing_from_the_object_reports_the_whole_object():
-    """When a msgspec error names the field `size` and the object has no such field, `problems_of` should report
-    msgspec's message without a field path.
+def test_error_about_an_absent_field_is_reported_without_a_path():
+    """When a msgspec type error names a field that the object does not have, the informer's error report should quote
+    msgspec's message but give no field path of its own.
     """
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))
@@ -264,7 +266,7 @@ def test_path_missing_from_the_object_reports_the_whole_object():
 @pytest.mark.parametrize("library", ["msgspec", "pydantic"])
 @pytest.mark.parametrize("only_spec", [True, False])
 @pytest.mark.parametrize("content", [{}, {"domain": 1}], ids=str)
-def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
+def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only_spec, content):
     """When a user's `decode=` function validates only the spec, so that its error names `domain` instead of
     `spec.domain`, no kubectl patch should be suggested, because it would set the wrong field.
     """
@@ -282,10 +284,10 @@ def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
 
 
 @pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
-def test_a_decoder_gets_no_valid_copy_of_an_invalid_object(others, expected_calls):
-    """When an error about `size` could mean either `size` or `spec.size`, `problems_of` should call the user's
-    `decode=` function once more to find out, and otherwise not at all. The extra call should get an object that is
-    still invalid.
+def test_ambiguous_error_path_causes_one_extra_decode_that_also_fails(others, expected_calls):
+    """When an error from a user's `decode=` function could refer to `size` or `spec.size`, the informer should call the
+    function once more to find out which. The input of that extra call should still be invalid, so that no made-up
+    object gets decoded.
     """
     model = msgspec.defstruct("Sized", [("size", int, 0)])
     calls, decoded = [], []

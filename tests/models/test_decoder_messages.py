@@ -47,9 +47,9 @@ class Strict(msgspec.Struct, forbid_unknown_fields=True):
         (dict[str, Annotated[int, msgspec.Meta(ge=1)]], {"a": 1, "b": 0}, ("it", (), True)),
     ],
 )
-def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected):
-    """When msgspec rejects "a" for an int field, the report should name the field and say that an integer is expected.
-    If an error does not reveal the field or the type, the report should omit that part instead of guessing.
+def test_msgspec_error_reports_field_and_expected_type_only_if_known(hint, value, expected):
+    """When msgspec rejects a value, such as "a" for an int, the informer should report the field and its expected JSON
+    type. If msgspec's error does not reveal one of these, the informer should omit it instead of guessing.
     """
     (problem,) = decoded(struct(hint), {"it": value})
     assert summary(problem) == expected
@@ -57,8 +57,8 @@ def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
 def test_error_without_a_type_infers_it_from_the_value(value, expected):
-    """When msgspec rejects a string without naming the expected type, `problems_of` should assume that the field takes
-    a string. If the rejected value is a list, no kubectl patch should be suggested.
+    """When msgspec rejects a string without naming the expected type, the informer's error report should assume that
+    the field takes a string. For a rejected number or list, the report should name no type.
     """
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())
@@ -68,8 +68,8 @@ def test_error_without_a_type_infers_it_from_the_value(value, expected):
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("path", ["$.other[...]", "$.other", "$ odd"])
 def test_msgspec_path_outside_the_object_is_dropped(path, again):
-    """When a `decode=` function raises a msgspec error whose path does not exist in the object, the reported Problem
-    should have msgspec's message, but no field path and no source line.
+    """When a user's `decode=` function raises a msgspec error about a path that the object lacks, the informer should
+    report only the exception's type and message, without blaming a field.
     """
 
     def decode(_: bytes) -> None:
@@ -93,9 +93,9 @@ def pydantic_problems(hint: Any, value: Any, **config: Any) -> list[Problem]:
     return decoded(model.model_validate_json, value)
 
 
-def test_pydantic_problem_lists_the_expected_types():
-    """When pydantic rejects a value, the reported Problem should list the valid JSON types: integer and boolean for
-    `int | bool`, or array for a list that is too short.
+def test_pydantic_error_is_reported_with_the_expected_json_types():
+    """When pydantic rejects a field's value, the informer's error report should list the JSON types that the field
+    takes, such as integer and boolean for `int | bool`.
     """
     field = pytest.importorskip("pydantic").Field(min_length=1)
     assert {summary(one) for one in pydantic_problems(int | bool, {"it": "a"})} == {
@@ -107,8 +107,8 @@ def test_pydantic_problem_lists_the_expected_types():
 
 
 def test_key_rejected_by_pydantic_has_no_fix_command():
-    """When pydantic rejects a map key or an unknown field name instead of a value, no kubectl patch should be
-    suggested.
+    """When pydantic rejects a map key or an unknown field name, the informer should not suggest its usual `kubectl
+    patch` to repair the object, because no new value would help.
     """
     assert summary(*pydantic_problems(dict[int, int], {"it": {"a": 1}}))[::2] == ("it.a", True)
     assert summary(*pydantic_problems(int, {"it": 1, "other": 1}, extra="forbid"))[::2] == ("other", True)
@@ -149,9 +149,9 @@ def note(**facts: Any) -> Note:
         ([], ("", ())),
     ],
 )
-def test_cattrs_notes_yield_the_stored_key(notes, expected):
-    """When a cattrs error names an attribute such as `max_size`, or a list index, `problems_of` should report the path
-    as it is in the object's JSON, such as `maxSize`.
+def test_cattrs_error_is_reported_with_the_json_field_path(notes, expected):
+    """When a cattrs error names a Python attribute such as `max_size`, the informer should report the field as it is
+    spelled in the object's JSON, such as `maxSize`.
     """
     error = ValueError("invalid")
     error.__notes__ = notes

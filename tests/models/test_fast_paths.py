@@ -39,8 +39,8 @@ def is_fast(monkeypatch):
 
 @each_library
 def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
-    """When `Reader` decodes the same object three times, it should learn the field names on the first, slow read, and
-    use a faster, generated decoder for the other two.
+    """When an object is decoded into a model class three times, only the first decode should be slow. It learns the
+    JSON field names, so the other two can use fast, generated code.
     """
     item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
     model = make(
@@ -66,14 +66,16 @@ def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
     assert [is_fast(reader, value) for _ in range(3)] == [False, True, True]
 
 
-def test_leaf_type_in_a_tuple_takes_the_fast_path(is_fast):
-    """When a field is a `tuple[Duration, int]`, `Reader` should decode it with its generated decoder (the fast path)."""
+def test_duration_in_a_tuple_takes_the_fast_path(is_fast):
+    """When a model class has a `tuple[Duration, int]` field, objects should be decoded by fast, generated code instead
+    of the slow fallback.
+    """
     assert is_fast(Reader(make("attrs", it=(tuple[Duration, int], REQUIRED)), THINGS), {"it": ["1s", 1]})
 
 
-def test_fast_path_prefers_the_declared_spelling(is_fast):
-    """When objects store the attribute `pod_ip` as `podIP`, `Reader` should optimize its decoder for that JSON name.
-    Once an object has the standard camelCase name `podIp`, it should optimize for that name instead.
+def test_fast_decoding_prefers_the_plain_camel_case_name(is_fast):
+    """When objects spell a model's `pod_ip` field in several ways, decoding should be fast for only one spelling. That
+    is the first one seen, `podIP`, until an object has the plain camelCase `podIp`.
     """
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
@@ -101,17 +103,18 @@ def test_remembered_spellings_are_bounded():
         (['a"b'], False),
     ],
 )
-def test_ignored_keys_are_bounded(library, keys, fast, is_fast):
-    """When an object has more than MAX_IGNORED_KEYS fields that the model class does not declare, `Reader` should keep
-    using its slow decoder. An undeclared field with a quote in its name should have the same effect.
+def test_too_many_undeclared_fields_prevent_fast_decoding(library, keys, fast, is_fast):
+    """When an object has more than MAX_IGNORED_KEYS fields unknown to its model class, repeated decoding should not
+    switch to fast, generated code as it normally does. An unknown field with a quote in its name should have the same
+    effect.
     """
     reader = Reader(make(library, size=(int, 0)), THINGS)
     assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
 
 
-def test_precheck_is_regenerated_with_backoff(monkeypatch):
-    """When 30 objects in a row each have a new field name, `Reader` should rebuild its fast decoder for a pydantic
-    model only twice, not 30 times. Objects without new field names should cause no rebuild.
+def test_pydantic_decoding_code_is_regenerated_with_backoff(monkeypatch):
+    """When 30 objects in a row each bring a new field name, the generated code that speeds up pydantic decoding should
+    be rebuilt with exponential backoff, not once per object.
     """
     reader = Reader(make("pydantic", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
@@ -123,8 +126,10 @@ def test_precheck_is_regenerated_with_backoff(monkeypatch):
     assert len(generated) == 3  # after 16 and 32 failures
 
 
-def test_fast_path_is_generated_once(monkeypatch):
-    """When later objects have the same field names as the first, `Reader` should not regenerate its decoder for them."""
+def test_decoding_code_is_not_regenerated_for_known_field_names(monkeypatch):
+    """When five objects with the same field names are decoded into a model class, only the first object should cause
+    decoding code to be generated.
+    """
     reader = Reader(make("attrs", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
     for _ in range(5):
@@ -132,8 +137,8 @@ def test_fast_path_is_generated_once(monkeypatch):
     assert len(generated) == 2  # before and after `other` was learned
 
 
-def test_client_class_needs_no_learning(is_fast):
-    """When `Reader` decodes into a Kubernetes client class such as V1Toleration, it should use its fast decoder from
+def test_client_class_is_decoded_fast_from_the_first_object(is_fast):
+    """When objects are decoded into a Kubernetes client class such as V1Toleration, fast, generated code should handle
     the very first object, even if that object has an unknown field.
     """
     from kubernetes_asyncio.client import V1Toleration

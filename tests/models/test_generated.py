@@ -174,7 +174,9 @@ def spoilt(value: Any, path: Path, bad: Any) -> Any:
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_random_models_read_valid_objects_and_report_invalid_fields(library: str) -> None:
-    """When a random object is read, it should yield every value, or report exactly the corrupted field."""
+    """When a valid object is decoded into a randomly generated model class, every field should get its expected value.
+    If one field is then corrupted, decoding should fail and name only that field.
+    """
     named = 0
     for seed in range(25):
         rng = random.Random(f"{library} {seed}")

@@ -83,8 +83,8 @@ class Box(Generic[T]):
     ],
 )
 def test_missing_field_describes_its_valid_values(library, hint, words, json_types):
-    """When a required field such as a `Literal["a", "b"]` is missing, the report should describe the valid values ("one
-    of a, b") and give their JSON type (string).
+    """When an object lacks a required field, decoding should fail with an error that gives the field's JSON type and
+    valid values, such as "one of a, b" for `Literal["a", "b"]`.
     """
     (problem,) = problems(holder(hint, library), {})
     assert (problem.expected, problem.expected_types) == (words, json_types)
@@ -92,8 +92,8 @@ def test_missing_field_describes_its_valid_values(library, hint, words, json_typ
 
 @each_library
 def test_literal_with_none_is_optional(library):
-    """When a field is a `Literal["a", None]`, it should be optional. The report for an invalid value should say that a
-    string is expected.
+    """When a model class has a `Literal["a", None]` field and an object omits it, the field should decode as None. The
+    value 5 should be rejected with an error that asks for a string.
     """
     model = holder(Literal["a", None], library)
     assert read(model, {}).it is None
@@ -102,7 +102,9 @@ def test_literal_with_none_is_optional(library):
 
 @pytest.mark.parametrize("hint", [Point, Row])
 def test_array_like_class_is_read_from_an_array(hint):
-    """When a NamedTuple or an array-like Struct is used, it should be read from an array and not from an object."""
+    """When a model field's type is a NamedTuple or an array-like `msgspec.Struct`, decoding should accept a JSON array
+    for it and reject a JSON object.
+    """
     assert read(holder(hint), {"it": [1]}).it == hint(1)
     assert "object" not in problems(holder(hint), {"it": {"x": 1}})[0].expected_types
 
@@ -151,8 +153,8 @@ def test_constructor_error_gives_its_message_or_its_line(error, reason):
 
 
 def test_class_validator_reports_only_the_offending_field():
-    """When `__attrs_post_init__` raises because the optional field `size` is negative, `Reader` should report only
-    `size` as invalid, although the exception does not name that field.
+    """When a model class's `__attrs_post_init__` raises because one optional field is negative, the decoding error
+    should name only that field, although the original exception does not mention it.
     """
 
     @attrs.define
@@ -168,8 +170,10 @@ def test_class_validator_reports_only_the_offending_field():
     assert named(Spec, {"name": "a", "size": -1}) == [("size", "-1")]
 
 
-def test_problems_are_limited_per_list():
-    """When two lists have 60 and 150 invalid items, `Reader` should report 160, because the limit of 100 is per list."""
+def test_at_most_100_invalid_items_are_reported_per_list():
+    """When an object has two lists with many invalid items, decoding should report up to 100 errors for each list, not
+    100 in total.
+    """
     model = make("attrs", first=(list[int], REQUIRED), second=(list[int], REQUIRED))
     assert len(problems(model, {"first": ["a"] * 60, "second": ["a"] * 150})) == 160
 
@@ -320,7 +324,7 @@ def test_ambiguous_tag_selects_the_first_matching_branch():
     assert read(holder(second | dict[str, str]), {"it": {"type": "c"}}).it == {"type": "c"}
 
 
-def test_only_class_of_a_union_keeps_its_default_tag():
+def test_union_with_one_class_needs_no_discriminator_in_the_json():
     """When a field is `Cat | int` and Cat has `type: Literal["cat"] = "cat"`, an object without `type` should be read
     as a Cat, because the union has no other class.
     """
@@ -358,8 +362,9 @@ def test_only_class_of_a_union_keeps_its_default_tag():
     ],
 )
 def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, expected):
-    """When an attrs converter has no type hints, it should receive either the parsed value or the JSON value, whichever
-    it can use. For example, `b64decode` on a bytes attribute gets the base64 string.
+    """When an attrs converter has no type hints, decoding should find out by trial whether it takes the field's
+    declared type or the raw JSON value. For example, `b64decode` on a bytes field gets the base64 string, not bytes
+    that are already decoded.
     """
     assert read(converted(hint, converter), {"it": value}).it == expected
 
@@ -394,8 +399,9 @@ def test_converter_with_extra_arguments_gets_validated_values():
 
 @needs_converter_class
 def test_converter_is_not_tried_without_its_instance():
-    """When a field has an `attrs.Converter` with `takes_self=True`, the converter should always be called with both the
-    value and the instance, never with the value alone.
+    """When an object is decoded into a class with an `attrs.Converter(takes_self=True)`, the converter should always
+    get both the value and the instance. Decoding probes other unannotated converters by calling them with the value
+    alone.
     """
     calls = []
     model = converted(int, attrs.Converter(lambda *arguments: calls.append(len(arguments)), takes_self=True))
@@ -450,7 +456,9 @@ def test_only_dataclass_fields_without_a_default_are_required():
 
 
 def test_non_null_spelling_wins_over_a_null_one():
-    """When an object has both `nodeName: null` and `node_name: a`, the attribute should get the non-null value."""
+    """When an object with both `nodeName: null` and `node_name: a` is decoded into an attrs class, the class's
+    `node_name` attribute should get the non-null value.
+    """
     model = make("attrs", node_name=(str, "default"))
     assert read(model, {"nodeName": None, "node_name": "a"}).node_name == "a"
     assert read(model, {"nodeName": None, "node_name": None}).node_name == "default"
@@ -466,8 +474,8 @@ def test_ambiguous_key_does_not_break_later_reads():
 
 
 def test_type_meta_is_added_only_where_declared():
-    """When an item of a LIST response lacks `kind`, `Reader` should not fill it in for a model that does not declare
-    `kind`, or for a generated Kubernetes client class.
+    """When a LIST item without `kind` is decoded into a class that does not declare `kind`, the informer should not
+    fill that field in. Nor should it for a generated Kubernetes client class.
     """
     pydantic = pytest.importorskip("pydantic")
     pods = Resource.parse("pods.v1")
@@ -487,8 +495,9 @@ class Generated:
 
 
 def test_openapi_type_strings_are_enforced(monkeypatch):
-    """When a generated client class declares `openapi_types`, it should validate against them and name any unknown
-    type.
+    """When an object is decoded into a generated Kubernetes client class, its fields should be validated against the
+    class's `openapi_types`. If `openapi_types` refers to a class that does not exist, a TypeError should name that
+    class.
     """
     value = {"kind": 1, "sizes": {"a": "1"}, "parts": [{"kind": "a", "Kind": 1, "sizes": []}]}
     assert [path for path, _ in named(Generated, value)] == ["kind", "sizes.a", "parts[0].sizes"]
@@ -500,8 +509,9 @@ def test_openapi_type_strings_are_enforced(monkeypatch):
 
 @pytest.mark.parametrize("hint", [dict[str, int], list[int]])
 def test_numeric_constraint_on_a_collection_is_rejected(hint):
-    """When a list or dict is annotated with a numeric constraint such as `gt=0`, the TypeError should say to move the
-    constraint to the item type, and should not mention the internally used `msgspec.Raw`.
+    """When a model class puts a numeric constraint such as `gt=0` on a list or dict, building its decoder should raise
+    a TypeError that says to constrain the items instead. The message should not mention the internally used
+    `msgspec.Raw`.
     """
     with pytest.raises(TypeError, match=r"does not apply to a (dict|list) .*`gt`.* move it to the type") as caught:
         Reader(holder(Annotated[hint, msgspec.Meta(gt=0)]), THINGS)
@@ -524,15 +534,17 @@ def test_metadata_only_model_gets_the_real_kind(library):
 
 
 def test_dataclass_with_attribute_map_is_read_as_a_dataclass():
-    """When a dataclass has an `attribute_map` of its own, it should still be read as a dataclass."""
+    """When a dataclass happens to define `attribute_map`, as Kubernetes client classes such as V1Pod do, decoding
+    should treat it as a dataclass and not as a client class.
+    """
     model = holder(int, "dataclass")
     model.attribute_map = {}
     assert read(model, {"it": 1}).it == 1
 
 
 def test_none_nested_in_a_union_or_key_type_is_supported():
-    """When a union includes an alias of `Cat | None`, the field should be optional. A dict whose key type includes None
-    should be readable too.
+    """When a model field has the type `Maybe | Dog`, and `Maybe` is a type alias for `Cat | None`, decoding should
+    treat the field as optional. Decoding should also support a dict whose key type includes None.
     """
     maybe = alias("Maybe", pet(Literal["cat"]) | None)
     assert read(holder(maybe | pet(Literal["dog"])), {}).it is None
@@ -568,17 +580,17 @@ class Twig:
     type: Literal["twig"]
 
 
-def test_recursive_union_is_selected_by_its_tag():
-    """When a class's children are a union that includes the class itself, `type` should still work as the discriminator
-    field. An unknown `type: cow` should be reported with the valid values, "one of branch, twig".
+def test_recursive_union_reports_its_valid_discriminator_values():
+    """When a model class contains a discriminated union that includes the class itself, decoding should reject an
+    unknown discriminator value with an error that lists the valid values.
     """
     (problem,) = problems(Branch, {"type": "branch", "children": [{"type": "cow"}]})
     assert problem.expected == "one of branch, twig"
 
 
 def test_missing_field_with_a_converter_is_reported():
-    """When a required int field with an attrs converter is absent, the report should say that the field is missing and
-    that an integer is expected.
+    """When an object lacks a required int field that has an attrs converter, decoding should fail with an error that
+    says "required and missing" and asks for an integer.
     """
     (problem,) = problems(converted(int, round), {})
     assert (problem.reason, problem.expected) == ("required and missing", "an integer")

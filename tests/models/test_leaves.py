@@ -65,7 +65,7 @@ def object_with(text: str) -> dict[str, object]:
 
 @each_library
 @each_leaf
-def test_leaf_type_is_parsed_at_every_position(library, cls, text, other):
+def test_string_encoded_type_is_parsed_in_fields_containers_and_unions(library, cls, text, other):
     """When a type that is stored as a string, such as Duration, is used as a field, list item, map key, tuple item or
     union member, it should be parsed in each of those positions.
     """
@@ -76,9 +76,9 @@ def test_leaf_type_is_parsed_at_every_position(library, cls, text, other):
 
 @each_library
 @pytest.mark.parametrize("field", ["plain", "items", "keys", "pair", "either"])
-def test_invalid_leaf_is_reported_at_every_position(library, field):
-    """When a string cannot be parsed as its declared type ("five" as a Percent) in a field, list, map key, tuple or
-    union, the report should name the field and include the parser's message.
+def test_unparsable_string_is_reported_in_fields_containers_and_unions(library, field):
+    """When a custom percentage type cannot parse the string "five", the decoding error should name the field and quote
+    the parser's message. This also holds inside a list, map key, tuple or union.
     """
     value = object_with("5%") | {field: object_with("five")[field]}
     (problem,) = problems(everywhere(library, Percent), value)
@@ -87,18 +87,18 @@ def test_invalid_leaf_is_reported_at_every_position(library, field):
 
 
 @each_library
-def test_missing_leaf_is_described_by_its_declaration(library):
-    """When a required field of the custom type Percent is missing, the report should use that type's own description,
-    "a percentage such as 25%".
+def test_missing_field_of_a_custom_type_uses_that_types_description(library):
+    """When an object lacks a required field of a custom percentage type, decoding should fail with an error that quotes
+    the type's own description, "a percentage such as 25%".
     """
     (problem,) = problems(make(library, surge=(Percent, REQUIRED)), {})
     assert (problem.expected, problem.expected_types) == ("a percentage such as 25%", ("string",))
 
 
 @each_library
-def test_map_with_leaf_keys_accepts_null_and_reports_stored_keys(library):
-    """When a field is a `dict[Duration, int]`, null should be read as an empty dict, and an invalid value should be
-    reported under its key as stored ("10m", not "10m0s").
+def test_map_with_duration_keys_accepts_null_and_reports_original_keys(library):
+    """When a `dict[Duration, int]` field has an invalid value under the key "10m", the decoding error should quote that
+    key without normalizing it to "10m0s". A null map should decode as an empty dict.
     """
     model = make(library, keys=(dict[Duration, int], REQUIRED))
     assert read(model, {"keys": None}).keys == {}
@@ -108,9 +108,9 @@ def test_map_with_leaf_keys_accepts_null_and_reports_stored_keys(library):
 @each_library
 @each_leaf
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_leaf_type_is_written_at_every_position(server, library, cls, text, other, call):
-    """When values of a type such as Duration are changed in a field, list, map or tuple, they should be written as
-    strings, and an existing map key should not be reformatted.
+async def test_types_like_duration_are_written_as_strings_in_containers_too(server, library, cls, text, other, call):
+    """When a reconciler patches or applies values of a type such as Duration, the server should store them as strings,
+    including inside lists, tuples and map keys. A map key that is already stored should keep its original spelling.
     """
     new = cls.parse(other)
 
@@ -126,8 +126,8 @@ async def test_leaf_type_is_written_at_every_position(server, library, cls, text
 
 
 async def test_string_keys_are_not_normalized(server):
-    """When the key "10m0s" is added to a `dict[str, int]` that has "10m", both keys should be written, although they
-    would be equal as durations.
+    """When a reconciler adds the key "10m0s" to a `dict[str, int]` that already has "10m", `Context.patch` should keep
+    both keys. They would be the same key in a `dict[Duration, int]`, but here they are plain strings.
     """
     spec = make("attrs", keys=(dict[str, int], REQUIRED))
     stored = await written_back(server, spec, {"keys": {"10m": 1}}, lambda spec: spec.keys.update({"10m0s": 2}))
@@ -166,14 +166,16 @@ class Window(NamedTuple):
     limits: dict[Quantity, int]
 
 
-def test_leaf_type_in_a_named_tuple_is_parsed():
-    """When a NamedTuple contains durations and quantities, they should be parsed from their strings."""
+def test_duration_and_quantity_in_a_named_tuple_are_parsed():
+    """When a model field is a NamedTuple that contains Duration and Quantity values, decoding should parse them from
+    strings such as "1m" and "1k".
+    """
     model = make("attrs", window=(Window, REQUIRED))
     assert read(model, {"window": ["1m", {"1k": 1}]}).window == (timedelta(minutes=1), {1000: 1})
     assert read(model, {"window": [None, {}]}).window == (None, {})
 
 
-def test_timedelta_keys_keep_their_format(caplog):
+def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
     """When a field is a `dict[timedelta, int]`, its keys should be parsed as ISO 8601 ("PT60S"), and a warning should
     recommend `informer.Duration`.
     """
@@ -184,9 +186,9 @@ def test_timedelta_keys_keep_their_format(caplog):
 
 
 @pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
-def test_pydantic_dataclass_stays_with_pydantic(hint, value):
-    """When a pydantic dataclass has a field such as `tuple[Duration, int]`, pydantic itself should decode the class, so
-    that a timedelta field accepts "PT60S". The same tuple type should also work in an enclosing attrs class.
+def test_pydantic_dataclass_with_nested_duration_is_decoded_by_pydantic(hint, value):
+    """When a pydantic dataclass has a Duration inside a tuple or as a dict key, the informer should let pydantic decode
+    the whole class. The test detects this with a separate timedelta field, which must accept pydantic's format "PT60S".
     """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))
@@ -196,9 +198,9 @@ def test_pydantic_dataclass_stays_with_pydantic(hint, value):
 
 
 @pytest.mark.parametrize("leaf", [Duration, Quantity])
-async def test_none_removes_a_pydantic_leaf_that_is_not_optional(server, leaf):
-    """When an entry of a pydantic model's `dict[str, Duration]` or `dict[str, Quantity]` is set to None, the patch
-    should remove that entry, although the type does not allow None.
+async def test_none_removes_a_duration_or_quantity_from_a_pydantic_dict(server, leaf):
+    """When a reconciler sets an entry of a pydantic model's `dict[str, Duration]` or `dict[str, Quantity]` to None,
+    `Context.patch` should remove that entry, although the type does not allow None.
     """
     spec = pytest.importorskip("pydantic").create_model("Spec", limits=(dict[str, leaf], ...))
     stored = await written_back(server, spec, {"limits": {"a": "1m", "b": "2m"}}, lambda it: it.limits.update(a=None))

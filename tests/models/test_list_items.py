@@ -10,9 +10,9 @@ from tests.models.reading import REQUIRED, make
 from tests.models.writing import written_back
 
 
-async def test_item_swapped_with_a_list_keeps_undeclared_fields(server):
-    """When a mixed list such as `[[1], {"size": 1, "note": "kept"}]` is changed, reversed and written back, the object
-    should keep `note`, a field that the model class does not declare.
+async def test_item_moved_in_a_mixed_list_keeps_undeclared_fields(server):
+    """When a reconciler edits and reverses a list that holds one JSON object and one nested list, `Context.patch`
+    should preserve that JSON object's fields unknown to its Python class.
     """
     item = make("attrs", size=(int, 0), zone=(str, ""))
     spec = make("attrs", items=(list[item | list[int]], REQUIRED))
@@ -46,8 +46,8 @@ async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first
 
 
 async def test_item_of_a_nested_list_keeps_undeclared_fields(server):
-    """When an item in a list of lists is changed and written back, it should keep the stored fields that the model does
-    not declare.
+    """When a reconciler edits an item in a list of lists, `Context.patch` should preserve stored fields that the item's
+    Python class does not declare.
     """
     cell = make("attrs", name=(str, ""), size=(int, 0))
     spec = make("attrs", rows=(list[list[cell]], REQUIRED))

@@ -39,17 +39,18 @@ def grid(**more: object) -> list[dict[str, object]]:
     return [{"x": x, "y": y, "z": z, **more} for x, y, z in itertools.product(range(7), repeat=3)]
 
 
-def test_items_without_rare_values_are_paired_by_index():
-    """When every item of a long list is edited and no field value is distinctive enough to identify an item,
-    `pair_items` should match each edited item to the old item at the same index.
+def test_edited_items_without_a_distinctive_value_are_matched_by_index():
+    """When every item of a long list is edited and no single value identifies an item, each item should be matched to
+    the stored item at the same index. Patches use this matching to preserve fields that the item's Python class does
+    not declare.
     """
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
-async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplog):
-    """When a long list of similar items is edited and reversed, so that the items cannot be matched to the stored ones,
-    the write should warn that it drops `note`, a field that the model class does not declare. No item should get
-    another item's `note`.
+async def test_reordering_lookalike_items_warns_of_lost_fields(server, caplog):
+    """When a reconciler edits and reverses a long list of lookalike items, `Context.patch` should warn that it drops
+    fields unknown to the items' Python class. It cannot tell which item those fields belong to, and should not attach
+    them to the wrong one.
     """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 
@@ -69,26 +70,26 @@ async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplo
 
 
 def test_coincidental_value_does_not_pair_unrelated_items():
-    """When a list is reversed and renumbered, so that an item's new `order` equals the old `order` of another item,
-    `pair_items` should not mistake them for the same item.
+    """When a reversed and renumbered list is compared with its stored version, two different items should not be
+    matched merely because one now has the other's old sequence number.
     """
     old = [rule | {"order": n} for n, rule in enumerate(grid())]
     new = [rule | {"order": (n + 100) % 343} for n, rule in enumerate(grid()[::-1])]
     assert all(m == 342 - n for n, m in list_items.pair_items(new, old).items())
 
 
-def test_one_rare_value_and_the_index_identify_an_item():
-    """When list items keep their index and their unique `host` but change every other field, `pair_items` should match
-    each item to its old version.
+def test_same_index_and_one_unique_value_identify_an_edited_item():
+    """When an edited list is compared with its stored version, items should be matched if they share their index and
+    one unique value, such as a hostname. This holds even if every other field has changed.
     """
     old = [{"host": f"h{n}", "a": n % 2, "b": n % 2} for n in range(400)]
     new = [{"host": f"h{n}", "a": 1 - n % 2, "b": 1 - n % 2} for n in range(400)]
     assert list_items.pair_items(new, old) == {n: n for n in range(400)}
 
 
-def test_pairing_takes_linear_time(monkeypatch):
-    """When 3,000 list items are changed and reversed, `pair_items` should match them to their old versions with at most
-    three comparisons per item on average.
+def test_matching_edited_items_to_stored_items_takes_linear_time(monkeypatch):
+    """When a 3,000-item list is reversed and one field of every item is edited, matching the items to their stored
+    versions should average at most three comparisons per item.
     """
     scores = []
     score = list_items._Score

@@ -33,9 +33,9 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
 async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
-    """When a model class sorts a list while decoding, and the list is written back, each item should keep its own
-    `note`, a field that the class does not declare. This should hold even if items differ only in whether `limit` is
-    set.
+    """When a model class sorts a list during decoding, patching or applying that list should keep fields unknown to the
+    class with their original items. This holds even if the decoded items differ only in whether an optional field is
+    None.
     """
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
@@ -46,8 +46,8 @@ async def test_sorted_items_differing_only_by_none_keep_their_fields(server, lib
 
 @each_call
 async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
-    """When one list item omits `limit`, which defaults to 5, and another stores `limit: 5`, writing the list back
-    should leave both items as they were stored.
+    """When one item of a stored list omits a field and another spells out its default value, a patch or apply that
+    appends an item should leave both unchanged. The two items look identical once decoded.
     """
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
@@ -98,8 +98,8 @@ async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
 
 
 async def test_removal_from_a_sorted_converted_list_removes_the_right_item(server):
-    """When an attrs converter sorts and parses the stored list ["b=2", "a=1"] and the caller removes the first item,
-    the write should leave only the item for b.
+    """When an attrs converter sorts and parses the stored list ["b=2", "a=1"] and a reconciler then removes the item
+    for `a`, `Context.patch` should leave only the item for `b`.
     """
 
     @attrs.define

@@ -62,8 +62,8 @@ def differences(one: Any, other: Any, path: Path = ()) -> Iterator[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_random_models_match_their_library_and_round_trip(library: str) -> None:
-    """When `Reader` reads an object into a randomly generated model, the result should equal what the model's own
-    library (such as pydantic) decodes, and writing it back should change only the modified fields.
+    """When the informer decodes an object into a randomly generated class, the result should equal what the class's own
+    library, such as pydantic, produces. If one field is then edited, a patch or apply should change only that field.
     """
     changes = 0
     for seed in range(EXAMPLES):

@@ -96,8 +96,9 @@ def test_null_list_item_is_reported_as_invalid():
 
 
 def test_no_null_is_added_for_alias_choices_or_union_branches():
-    """When a nullable field has `AliasChoices("old", "new")` and the JSON has only `new`, `Reader` should not fill in
-    `old: null`, which would hide the value. Nor should it fill in nulls for a class in a union.
+    """When a nullable pydantic field has `AliasChoices("old", "new")` and an object has only `new`, the field should
+    get that value. Decoding normally inserts null for absent nullable fields, but must not do so for alias choices or
+    inside a union.
     """
     choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
     assert read(model(int | None, choices), {"new": 1}).it == 1
@@ -130,8 +131,8 @@ def test_null_is_absent_when_validating_by_name_only():
 
 
 def test_unknown_field_is_dropped_only_where_forbidden():
-    """When a model with `extra="allow"` contains a model with `extra="forbid"`, an unknown field should be kept in the
-    outer model and ignored in the inner one.
+    """When a nested pydantic model has `extra="forbid"`, decoding should drop its unknown fields instead of failing, as
+    Go clients do. An outer model with `extra="allow"` should still keep its own unknown fields.
     """
     empty = pydantic.create_model("Empty", __config__={"extra": "forbid"})
     found = read(model(empty, extra="allow"), {"it": {"new": 1}, "new": 2})
@@ -208,8 +209,8 @@ def test_error_path_exists_in_the_object(hint, value, expected):
 
 @pytest.mark.parametrize("error", [ValueError("no"), KeyError("bug")])
 def test_model_validator_error_quotes_only_nested_objects(error):
-    """When a pydantic model validator raises, the report should show the rejected JSON if the model is a nested field,
-    but not if the model is the whole Kubernetes object.
+    """When a nested pydantic model's validator raises, decoding should fail with an error that quotes the rejected
+    JSON. For a top-level model, the error should not quote the whole Kubernetes object.
     """
 
     class Spec(pydantic.BaseModel):
@@ -222,7 +223,7 @@ def test_model_validator_error_quotes_only_nested_objects(error):
 
 
 def test_model_validate_json_override_is_used():
-    """When a model overrides `model_validate_json`, the override should be used."""
+    """When a pydantic model overrides `model_validate_json`, the informer should call that override to decode objects."""
 
     class Spec(pydantic.BaseModel):
         size: int = 0
@@ -283,15 +284,18 @@ class Plain:
     ],
 )
 def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
-    """When a pydantic dataclass uses a pydantic feature such as an alias, JSON field names should be case-sensitive.
-    Without such features, `NAME` should also match the attribute `name`.
+    """When a pydantic dataclass uses a feature such as an alias, the informer should leave decoding to pydantic, which
+    matches field names exactly. The informer decodes simpler pydantic dataclasses itself, and then `NAME` also matches
+    the attribute `name`.
     """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
 
 
 def test_before_validator_of_a_dataclass_gets_the_json():
-    """When a pydantic dataclass has a model validator in mode "before", it should get the JSON object."""
+    """When an object is decoded into a pydantic dataclass with a `model_validator(mode="before")`, the validator should
+    receive the object's JSON as a dict, including undeclared fields.
+    """
 
     @pydantic.dataclasses.dataclass
     class Spec:
@@ -317,7 +321,7 @@ def test_generic_dataclass_enforces_its_type_arguments():
 
 
 @pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
-def test_null_under_the_name_of_an_aliased_field_is_absent(setting):
+def test_aliased_field_gets_its_default_for_null_under_its_python_name(setting):
     """When a pydantic model accepts attribute names as well as aliases, null under the attribute's name should give the
     field its default.
     """
@@ -336,8 +340,8 @@ def test_non_strict_alias_path_field_is_coerced():
 
 
 def test_aliased_snake_case_dataclass_is_read_by_pydantic():
-    """When a pydantic dataclass contains another one whose `node_name` has the alias `host`, pydantic's options should
-    apply in both: the alias in the inner class and `strict=False` in the outer class.
+    """When a nested pydantic dataclass gives its snake_case field an alias, the informer should leave decoding to
+    pydantic. The alias should work, as should `Field(strict=False)` on a field of the enclosing dataclass.
     """
 
     @pydantic.dataclasses.dataclass
@@ -366,8 +370,10 @@ def test_single_choice_union_reports_the_full_path():
     assert named(model, {"part": {"size": "many"}}) == [("part.size", '"many"')]
 
 
-def test_alias_that_is_its_own_branch_is_read():
-    """When a pydantic field's type alias is a union that includes the alias itself, the model should still be read."""
+def test_self_referential_union_alias_can_be_decoded():
+    """When a pydantic field uses the self-referential alias `type Loop = int | Loop`, decoding an integer into that
+    field should succeed.
+    """
     assert read(make("pydantic", size=(Loop, REQUIRED)), {"size": 1}).size == 1
 
 
@@ -388,7 +394,9 @@ def test_absent_field_below_a_wrap_validator_is_none():
 
 
 def test_optional_typed_dict_keys_stay_absent():
-    """When a key of a TypedDict is not required, it should stay absent, and null should count as absent."""
+    """When an object omits an optional key of a TypedDict inside a pydantic model, the decoded dict should omit that
+    key too. A null for an optional int key should also be left out.
+    """
 
     class Part(typing_extensions.TypedDict, total=False):
         size: int
@@ -406,8 +414,8 @@ def test_class_validated_by_a_function_has_no_fields():
 
 
 def test_after_validator_does_not_suppress_the_typo_warning(caplog):
-    """When a model with an AfterValidator declares `refersh` and the object has `refresh`, `Reader` should still warn
-    of the typo, because such a validator cannot rename fields.
+    """When a pydantic model declares `refersh` but an object has `refresh`, decoding should log a warning about the
+    likely typo, even if the model has an AfterValidator. Such a validator cannot rename input fields.
     """
     spec = Annotated[make("pydantic", "Spec", refersh=(str, "")), pydantic.AfterValidator(lambda value: value)]
     read(make("pydantic", spec=(spec, REQUIRED)), {"spec": {"refresh": "1h"}})

@@ -31,7 +31,9 @@ async def test_equal_dict_in_place_of_an_instance_keeps_the_value(server):
 
 
 async def test_unset_defaults_in_an_any_field_are_not_written(server):
-    """When an `Any` field contains a pydantic instance, its unset defaults should not overwrite stored values."""
+    """When `Context.patch` is given a pydantic instance nested in an `Any` field, it should not overwrite values on the
+    server with defaults that the caller never set.
+    """
     inner = make("pydantic", size=(int, 0), zone=(str, "default"))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"it": {"zone": "a"}}})
     await once(server, written_spec(make("pydantic", it=(Any, None))(it=inner(size=2))))
@@ -49,8 +51,8 @@ async def test_new_nested_instance_omits_unset_none(server):
 
 
 async def test_secrets_masked_by_a_serializer_are_rejected(server):
-    """When a custom pydantic serializer joins `SecretStr` values into a string of asterisks, the write should raise
-    TypeError instead of storing the asterisks.
+    """When a custom pydantic serializer turns `SecretStr` values into a string of asterisks, `Context.patch` should
+    raise TypeError instead of sending the asterisks to the server.
     """
     joined = pydantic.PlainSerializer(lambda secrets: ",".join(map(str, secrets.values())), when_used="json")
     spec = make("pydantic", keys=(Annotated[dict[str, pydantic.SecretStr], joined], REQUIRED))
@@ -74,9 +76,10 @@ async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
     assert found == {"key": "Yw==", "old": ["YQ==", "Yg=="]}
 
 
-async def test_secret_bytes_outside_a_model_need_a_serializer(server):
-    """When a pydantic class that is not an informer's model has `SecretBytes`, writing it should raise TypeError unless
-    the field has a serializer that returns the real value.
+async def test_patching_secret_bytes_needs_a_serializer_without_an_informer_model(server):
+    """When a controller works with untyped objects and passes `Context.patch` a pydantic instance containing
+    `SecretBytes`, the call should raise TypeError instead of sending asterisks. With a serializer that returns the real
+    value, the patch should succeed.
     """
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
     with pytest.raises(TypeError, match="serializes a secret as asterisks"):
@@ -97,7 +100,9 @@ async def patched(server, spec: Any) -> Any:
 
 
 async def test_arbitrary_class_is_written_by_its_serializer(server):
-    """When a serializer turns a class that pydantic does not know into a dict, that dict should be written."""
+    """When a pydantic field holds an arbitrary Python object and its serializer returns a dict, `Context.patch` should
+    send that dict to the server.
+    """
 
     class Point:
         x = 1
@@ -110,7 +115,9 @@ async def test_arbitrary_class_is_written_by_its_serializer(server):
 
 @pytest.mark.parametrize("zone", [None, timezone(timedelta(hours=2))], ids=["naive", "with an offset"])
 async def test_naive_timestamp_is_written_with_a_warning(server, caplog, zone):
-    """When pydantic writes a timestamp, there should be a warning only if it has no time zone."""
+    """When `Context.patch` is given a pydantic model with a datetime, it should send the timestamp in ISO format, and
+    log a warning only if the time zone is missing.
+    """
     noon = datetime(2030, 1, 1, 12, tzinfo=zone)
     assert await patched(server, make("pydantic", at=(datetime, REQUIRED))(at=noon)) == {"at": noon.isoformat()}
     assert ["without a time zone" in text for text in warnings(caplog)] == ([] if zone else [True])
@@ -125,7 +132,9 @@ async def test_bytes_are_base64_encoded_exactly_once(server):
 
 
 async def test_replacing_an_instance_with_its_dump_changes_nothing(server):
-    """When a nested pydantic instance is replaced by a dict with the same values, the object should stay as it is."""
+    """When a reconciler replaces a pydantic instance inside a spec with its `model_dump()` dict, patching with that
+    spec should leave the spec on the server unchanged.
+    """
     part = make("pydantic", name=(str, ""), size=(int, 0))
     spec = make("attrs", part=(part, REQUIRED))
     stored = {"part": {"name": "a"}}
@@ -143,8 +152,8 @@ async def test_replacing_an_instance_with_its_dump_changes_nothing(server):
     ],
 )
 async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
-    """When an ordinary value contains ten asterisks, which is how pydantic masks secrets, it should still be written,
-    as should the real value of a `SecretStr` in the same model.
+    """When an ordinary value such as a URL contains ten asterisks, `Context.patch` should send it unchanged instead of
+    mistaking it for a secret masked by pydantic. A `SecretStr` in the same model should be sent with its real value.
     """
     stored = {"value": value, "password": "secret"}
     spec = make("pydantic", value=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))(**stored)
@@ -196,8 +205,9 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("is_assigned", [True, False])
 async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
-    """When the server has `tls.enabled: true` and a pydantic model's default is False, a patch with that model should
-    write False only if the caller assigned it, even inside a nested default.
+    """When a caller builds a pydantic spec from defaults and assigns `spec.ingress.tls.enabled = False`,
+    `Context.patch` should write False, although that equals the default. Without the assignment, the server should keep
+    its `true`.
     """
     tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
     ingress = make("pydantic", "Ingress", tls=(tls, tls()))
@@ -212,8 +222,9 @@ async def test_assignment_inside_a_default_instance_is_written(server, is_assign
 
 @pytest.mark.parametrize("in_config", [True, False])
 async def test_unset_default_that_validation_converts_keeps_the_stored_value(server, in_config):
-    """When pydantic's `validate_default=True` converts a default, such as "10m" to a Duration, a patch should not
-    overwrite the stored value with that default. A default that the caller has modified should be written.
+    """When pydantic's `validate_default=True` converts an unset field's default, such as "10m" to a Duration,
+    `Context.patch` should leave that field unchanged on the server. An explicit edit such as `spec.data.size = 2`
+    should still be written.
     """
     disk = make("pydantic", "Disk", size=(int, 0))
     options = {} if in_config else {"validate_default": True}

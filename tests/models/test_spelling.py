@@ -97,15 +97,17 @@ def test_common_typos_are_detected(library, attribute, key, caplog):
     ],
 )
 def test_related_field_names_are_not_typos(library, attribute, key, caplog):
-    """When an object has a related key, such as `maxReplicas` for `min_replicas`, it should not warn of a typo."""
+    """When a model class declares `min_replicas` and an object has only the similar but distinct field `maxReplicas`,
+    decoding should not warn that the class has a typo.
+    """
     read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
     assert warnings(caplog) == []
 
 
 @each_kind
 def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog):
-    """When the model declares `header` and some object has had that field, a similar field such as `leader` should
-    cause no typo warning.
+    """When a model class declares `header` and an object has had that field, decoding a later object with only `leader`
+    should not warn that `header` may be a typo.
     """
     model = spec_class(library, header=(str, ""))
     read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
@@ -116,8 +118,9 @@ def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
 def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
-    """When the model declares `header` and one object had that field, a later object with `leader` should cause no typo
-    warning. This should also hold if the first object was read by the optimized decoder.
+    """When a model class declares `header` and one object has exactly that field, a later object with `leader` should
+    not cause a warning that `header` may be a typo. An exact match is decoded by separate, faster code, which must also
+    record the field as seen.
     """
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
@@ -177,8 +180,9 @@ async def test_typo_in_a_required_attribute_offers_no_fix_command(server, librar
     ],
 )
 def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
-    """When a required field such as `replica` is missing and the object has `replicas`, the report should mention that
-    similar name and suggest no kubectl patch.
+    """When a model class requires `replica` but an object has `replicas`, decoding should fail with an error that
+    mentions the similar name. The error should not suggest the usual `kubectl patch` repair, because the typo may be in
+    the class.
     """
     (problem,) = problems(spec_class(library, **{attribute: (int, REQUIRED)}), {key: 1})
     assert problem.reason == "required and missing" + f"; the object has the similar key {key!r}" * is_named
@@ -186,9 +190,9 @@ def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
 
 
 @each_kind
-def test_similar_key_is_not_suggested_if_declared_or_for_null(library):
-    """When the required field `port` is missing and the object has `ports`, the report should not suggest a typo if the
-    model declares `ports` too. Nor should it if the object has `port: null`.
+def test_no_typo_hint_if_both_names_are_declared_or_the_field_is_null(library):
+    """When a model class declares both `port` and `ports` and an object has only `ports`, the error for the missing
+    `port` should not suggest a typo. An explicit `port: null` should rule out a typo too.
     """
     both = spec_class(library, port=(int, REQUIRED), ports=(int, 0))
     assert [problem.reason for problem in problems(both, {"ports": 1})] == ["required and missing"]
@@ -198,8 +202,9 @@ def test_similar_key_is_not_suggested_if_declared_or_for_null(library):
 
 @each_kind
 def test_typo_in_one_object_keeps_its_fix_command(library):
-    """When one object has `domian` while another has the required `domain`, a kubectl patch should still be suggested,
-    because the typo is in the object and not in the model.
+    """When an object misspells the required field `domain` as `domian`, the informer should suggest a `kubectl patch`
+    to repair it if an earlier object had `domain`. That shows that the typo is in the object and not in the model
+    class.
     """
     reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
     with pytest.raises(UnfitError) as caught:
@@ -209,8 +214,8 @@ def test_typo_in_one_object_keeps_its_fix_command(library):
 
 
 def test_typo_in_a_union_tag_names_the_similar_key():
-    """When the classes of a union misspell their discriminator field as `tpye`, the report should say that the object
-    has `type`.
+    """When the classes of a union misspell their discriminator field as `tpye`, decoding an object that has `type`
+    should fail with an error that points out the similar name.
     """
     cat, dog = (make("attrs", tpye=(Literal[tag], REQUIRED)) for tag in ("cat", "dog"))
     (problem,) = problems(make("attrs", pet=(cat | dog, REQUIRED)), {"pet": {"type": "cat"}})
@@ -222,9 +227,9 @@ def test_typo_in_a_union_tag_names_the_similar_key():
 
 
 @derived_keys
-def test_hyphens_are_read(library, caplog):
-    """When attributes declare no JSON name, `monitor_delay` should match the field `monitor-delay`, but `verbose`
-    should not match `--verbose`.
+def test_hyphenated_json_field_matches_a_snake_case_attribute(library, caplog):
+    """When an attrs class or dataclass declares `monitor_delay`, decoding should fill it from the JSON field
+    `monitor-delay`. Leading hyphens are not word separators, so `--verbose` should not match an attribute `verbose`.
     """
     model = make(library, monitor_delay=(int, 0), verbose=(bool, False))
     assert read(model, {"monitor-delay": 5, "--verbose": True}) == model(monitor_delay=5)
@@ -235,8 +240,8 @@ def test_hyphens_are_read(library, caplog):
 @derived_keys
 @pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
 async def test_key_without_hyphens_takes_precedence(server, library, key):
-    """When an object has both `monitor-delay` and a form without hyphens, such as `monitorDelay`, the form without
-    hyphens should be read and written.
+    """When a model class declares `monitor_delay` and an object has both `monitor-delay` and `monitorDelay`, decoding
+    and `Context.patch` should both use the field without hyphens.
     """
     model = make(library, monitor_delay=(int, 0))
     reader = read_all(model, {"monitor-delay": 1})
@@ -263,9 +268,10 @@ async def test_hyphens_are_written_back(server, library, call):
 
 
 @derived_keys
-async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
-    """When the reconciled object stores the attribute `log_level` as `log-level`, and a new instance of the same class
-    is applied as a ConfigMap's data, the ConfigMap should get `logLevel`. A warning should mention `log-level`.
+async def test_applied_config_map_does_not_inherit_hyphenated_field_names(server, library, caplog):
+    """When a reconciler applies a new `Settings(log_level=...)` as ConfigMap data, the ConfigMap should get the
+    camelCase `logLevel`, even if the reconciled object's own Settings use `log-level`. A warning should point out the
+    difference.
     """
     settings = make(library, "Settings", log_level=(str, "info"))
     child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
@@ -277,8 +283,8 @@ async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
 
 @pytest.mark.parametrize(("keys", "written"), [(["pod-ip"], "podIp"), (["pod-ip", "podIP"], "podIP")])
 async def test_hyphens_do_not_spread_from_another_resource(server, keys, written):
-    """When cached ConfigMaps store the attribute `pod_ip` as `pod-ip`, a patch of another resource with the same class
-    should not use the hyphenated name.
+    """When a class's `pod_ip` attribute was decoded from `pod-ip` in a ConfigMap, patching a custom resource with that
+    class should use a camelCase name, not the hyphenated one.
     """
     data = make("attrs", "Data", pod_ip=(str, ""))
     for n, key in enumerate(keys):
@@ -290,7 +296,9 @@ async def test_hyphens_do_not_spread_from_another_resource(server, keys, written
 
 
 async def test_new_item_prefers_the_key_without_hyphens(server):
-    """When one stored list item has `podIP` and another has `pod-ip`, an appended item should be written with `podIP`."""
+    """When a reconciler appends a list item with a `pod_ip` attribute, and existing items spell it both `podIP` and
+    `pod-ip`, `Context.patch` should write the new item with `podIP`.
+    """
     probe = make("attrs", "Probe", pod_ip=(str, ""))
     spec = make("attrs", probes=(list[probe], REQUIRED))
     probes = [{"podIP": "a"}, {"pod-ip": "b"}]
@@ -299,9 +307,9 @@ async def test_new_item_prefers_the_key_without_hyphens(server):
 
 
 @derived_keys
-async def test_write_only_class_leaves_hyphenated_keys_alone(server, library):
-    """When a patch uses a class that no informer reads, its attribute `log_level` should be written as `logLevel`, and
-    stored fields such as `log-level` should stay unchanged.
+async def test_class_used_only_for_patching_leaves_hyphenated_fields_alone(server, library):
+    """When a class is used only to build patches and never to decode objects, `Context.patch` should write its
+    `log_level` attribute as `logLevel` and leave an existing `log-level` field unchanged.
     """
     settings = make(library, "Settings", log_level=(str, "info"), log_file=(str | None, None))
     theirs = {"log-level": "debug", "log-file": "a.log"}
@@ -330,9 +338,9 @@ async def test_key_claimed_by_another_attribute_is_not_matched(server):
 
 
 @pytest.mark.parametrize("library", ["msgspec", "pydantic", "TypedDict"])
-def test_class_with_exact_keys_warns_of_a_hyphenated_key(library, caplog):
-    """When a msgspec, pydantic or TypedDict class has `monitor_delay` and objects have `monitor-delay`, `Reader` should
-    ignore the field and warn once that the class must declare that name.
+def test_unmatched_hyphenated_field_is_ignored_with_one_warning(library, caplog):
+    """When a msgspec, pydantic or TypedDict class declares `monitor_delay` but objects have `monitor-delay`, decoding
+    should ignore the field and warn once that the class must declare the hyphenated name.
     """
     read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
     (text,) = warnings(caplog)
@@ -340,14 +348,16 @@ def test_class_with_exact_keys_warns_of_a_hyphenated_key(library, caplog):
 
 
 def test_typo_in_a_later_pydantic_attribute_warns(caplog):
-    """When the misspelled attribute of a pydantic model is not its first, there should still be a warning."""
+    """When a pydantic model's second attribute is misspelled `refersh` and an object has `refresh`, decoding should log
+    a warning about the typo. The check must not stop at the first attribute.
+    """
     read(make("pydantic", "Later", size=(int, 0), refersh=(int, 0)), {"refresh": 1})
     assert "refersh" in caplog.text
 
 
-def test_fast_path_records_the_spelling_for_writes():
-    """When the first two objects lack `maxReplicas` and the third has it, `Reader` should remember that JSON name for
-    the attribute `max_replicas`, so that later writes can use it.
+def test_json_name_first_seen_in_a_later_object_is_remembered():
+    """When `maxReplicas` first appears after other objects have been decoded, the decoder should remember it as the
+    JSON name for writing `max_replicas`. By then decoding runs in optimized code, which must record names too.
     """
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)
@@ -372,9 +382,10 @@ async def test_each_item_keeps_its_own_key_spelling(server):
 
 
 @pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
-async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, default):
-    """When a reconcile copies its object's `spec.data` into a ConfigMap, a field stored as `MaxReplicas` should keep
-    that capitalization. A null list or map elsewhere in the spec should make no difference.
+async def test_data_copied_to_a_config_map_keeps_its_capitalization(server, hint, default):
+    """When a reconciler applies its object's decoded `spec.data` as ConfigMap data, a field stored as `MaxReplicas`
+    should keep that capitalization. Looking up the stored name should not trip over a null list or map elsewhere in the
+    spec.
     """
     data = make("attrs", max_replicas=(str, ""))
     spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))
@@ -391,8 +402,8 @@ async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, de
 
 @derived_keys
 def test_a_missing_field_has_the_spelling_of_other_objects(library):
-    """When the required attribute `base_url` is missing and earlier objects had `baseURL`, it should be reported as
-    `baseURL`.
+    """When an object lacks a model class's required `base_url` field and an earlier object spelled it `baseURL`, the
+    decoding error should call the missing field `baseURL`.
     """
     reader = Reader(make(library, base_url=(str, REQUIRED)), THINGS)
     reader.read(thing({"baseURL": "a"}))

@@ -38,8 +38,9 @@ def test_wrapped_not_required_key_is_optional(library):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 def test_wrapped_required_key_is_not_enforced(library):
-    """When a TypedDict with `total=False` has a key of type `Annotated[Required[...], ...]`, an object without that key
-    should still be valid, as in release 0.3.
+    """When a `total=False` TypedDict nests `Required` inside `Annotated` in a string annotation, decoding should
+    deliberately treat that key as optional. Enforcing it would reject objects that earlier releases of this library
+    accepted.
     """
     model = make(library, spec=(Partial, REQUIRED))
     assert read(model, {"spec": {"direct": "a"}}).spec == {"direct": "a"}

@@ -36,7 +36,9 @@ def test_duration_parsing_matches_go() -> None:
 
 @pytest.mark.parametrize("text", ["0s", "1µs", "1.5ms", "999ms", "1s", "1.000001s", "10m0s", "1h0m0s", "-48h30m0.5s"])
 def test_duration_is_formatted_as_in_go(text: str) -> None:
-    """When a duration is written, it should look as Go writes it."""
+    """When a `Duration` is converted to a string, the result should match Go's `time.Duration` format, such as "1h0m0s"
+    or "1.5ms".
+    """
     assert str(Duration.parse(text)) == f"{Duration.parse(text)}" == text
 
 
@@ -76,7 +78,9 @@ def test_duration_arithmetic_returns_durations() -> None:
     ],
 )
 def test_quantity_is_parsed_exactly_and_formatted_canonically(text: str, value: Fraction, written: str) -> None:
-    """When a quantity is read, it should be that exact number, and be written as Kubernetes writes it."""
+    """When `Quantity.parse` is given a string such as "0.1", the result should have no floating-point error and should
+    print in Kubernetes' canonical form, here "100m".
+    """
     quantity = Quantity.parse(text)
     assert (quantity, hash(quantity), str(quantity), f"{quantity}") == (value, hash(value), written, written)
     assert repr(pickle.loads(pickle.dumps(quantity))) == repr(copy.deepcopy(quantity)) == repr(Quantity(text))

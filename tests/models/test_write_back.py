@@ -50,7 +50,9 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
 
 @each_library
 async def test_none_clears_the_field_of_an_item(server, library):
-    """When a list item's field is set to None, it should be omitted, or written as null for a pydantic model."""
+    """When a reconciler sets a field of a list item to None, `Context.patch` should write the item without that field.
+    For a pydantic item, it should write the field as null.
+    """
     item = make(library, name=(str, ""), size=(int | None, None))
     spec = make(library, items=(list[item], REQUIRED))
     stored = {"items": [{"name": "a", "size": 1}]}
@@ -59,9 +61,9 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
-async def test_write_only_item_sends_none_unless_it_is_unset(server, library, stored):
-    """When a patch has the list item `Item()`, whose `size` defaults to None, and no informer decodes into Item, an
-    attrs class should send `size: null`. A pydantic class should omit the field.
+async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(server, library, stored):
+    """When a controller of untyped objects patches a list with an attrs instance, a field left at its default None
+    should be sent as null. For a pydantic instance, the unset field should be omitted.
     """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
@@ -69,8 +71,9 @@ async def test_write_only_item_sends_none_unless_it_is_unset(server, library, st
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When a model class has the default `ready=False` and the stored object lacks `ready`, `patch_status` should write
-    that default, but a patch of the spec should not.
+    """When spec and status share a class with the default `ready=False` and neither stores `ready`, `patch_status`
+    should add `status.ready`, but `patch` should not add `spec.ready`. The status belongs to the controller, whereas
+    the spec belongs to the user.
     """
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))
@@ -84,8 +87,8 @@ async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
 
 
 async def test_explicitly_assigned_default_is_written(server):
-    """When the caller assigns a pydantic field its default value and the stored object lacks that field, the patch
-    should write the value, unless it is None.
+    """When a reconciler explicitly sets a pydantic field to its default and the stored object lacks that field,
+    `Context.patch` should write the value, unless the value is None.
     """
     inner = make("pydantic", size=(int, 3), zone=(str | None, None))
     spec = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
@@ -113,7 +116,7 @@ async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
-async def test_none_beside_nested_metadata_removes_the_field(server, library):
+async def test_none_removes_a_spec_field_even_if_the_spec_class_has_metadata(server, library):
     """When a spec with `size=None` is sent as a patch, the stored `size` should be removed, even if the spec's class
     has a `metadata` attribute and so resembles a top-level object.
     """
@@ -158,8 +161,8 @@ class AliasMeta:
 
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
-    """When a patch has a user's metadata class whose `finalizers` is left at its empty default, the stored finalizers
-    should stay. An explicit `labels=None` should remove the labels.
+    """When a reconciler patches `metadata` with an instance of its own class and leaves `finalizers` at the empty
+    default, the object should keep its finalizers. An explicit `labels=None` should remove the labels.
     """
 
     async def act(_, context):
@@ -171,8 +174,8 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
 
 
 async def test_switching_union_class_writes_its_defaults(server):
-    """When a `Git | Bucket` field is changed from a Git to a Bucket, the patch should write Bucket's default `depth:
-    1`, although Git has the same default.
+    """When a reconciler switches a union field from one class to another, `Context.patch` should write the new class's
+    default values too. A default that both classes share must not be skipped as unchanged.
     """
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
@@ -195,9 +198,10 @@ async def test_new_value_for_an_absent_field_is_written(server, library):
     ("stored", "expected"),
     [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
 )
-async def test_only_a_micro_time_is_padded(server, stored, expected):
-    """When a stored timestamp without microseconds is changed, the new value should not be padded with microseconds.
-    Setting a MicroTime to None should remove it.
+async def test_patch_does_not_pad_a_plain_timestamp_and_can_remove_a_micro_time(server, stored, expected):
+    """When a reconciler changes a timestamp stored in whole seconds, `Context.patch` should not append the ".000000"
+    that a MicroTime needs. If the stored value is a MicroTime and the new value is None, the field should simply be
+    removed.
     """
     spec = make("attrs", at=(datetime | None, None))
     new = datetime(2031, 1, 1, tzinfo=UTC) if expected else None
@@ -205,8 +209,9 @@ async def test_only_a_micro_time_is_padded(server, stored, expected):
 
 
 async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
-    """When a patch mixes a model instance and a plain dict, a timestamp string in the dict should be sent unchanged,
-    even if the stored value is a MicroTime.
+    """When a patch gives a timestamp as a string in a plain dict, `Context.patch` should send it unchanged, without
+    padding it to the stored value's microsecond precision. This holds even if another part of the patch is a class
+    instance that needs serializing.
     """
     body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
     model = with_spec(dict, metadata=(Metadata, REQUIRED))
@@ -215,7 +220,9 @@ async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
 
 
 async def test_key_stored_as_null_keeps_its_spelling(server):
-    """When a list item has `podIp: null`, a new value should be written to `podIp`, even if other items use `podIP`."""
+    """When a reconciler sets `pod_ip` on a list item stored with `podIp: null`, `Context.patch` should write to
+    `podIp`, even if another item uses `podIP`. Both JSON names decode to the same Python attribute.
+    """
     item = make("attrs", name=(str, ""), pod_ip=(str | None, None))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": None}]}
     spec = make("attrs", items=(list[item], REQUIRED))
@@ -246,9 +253,8 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
     ],
 )
 async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
-    """When list items without a `name` are edited and written back, each should be matched to the most similar stored
-    item, and keep that item's fields that the model does not declare. An item without a clear match should get no such
-    fields.
+    """When a reconciler edits list items that have no `name`, `Context.patch` should preserve fields unknown to their
+    Python class by copying them from the most similar stored item. Without a clear match, nothing should be copied.
     """
     stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
     items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
@@ -259,8 +265,8 @@ async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
 
 
 async def test_nested_list_is_paired_by_index(server):
-    """When a list that contains other lists is written back, each inner list should be matched only to a stored list at
-    the same index. Only matched items should keep the stored fields that the model does not declare.
+    """When a reconciler edits a list inside another list, `Context.patch` should preserve fields unknown to the items'
+    Python class only if the server has a list at the same index.
     """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
@@ -276,8 +282,8 @@ def converting(hint: Any, converter: Any) -> type:
 
 
 async def test_filtered_list_keeps_undeclared_fields(server):
-    """When an attrs converter drops and adds list items, writing the list back should keep the remaining items' stored
-    fields that the model does not declare.
+    """When an attrs converter drops and adds list items during decoding and a reconciler edits a surviving item,
+    `Context.patch` should preserve stored fields that the item's class does not declare.
     """
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
@@ -286,8 +292,8 @@ async def test_filtered_list_keeps_undeclared_fields(server):
 
 
 async def test_fully_reformatted_items_are_paired_by_order(server):
-    """When decoding normalizes every value in a list's items ("60s" becomes "1m0s"), a write should match them to the
-    stored items by position. Each item should keep its original string and the fields that the model does not declare.
+    """When decoding reformats every item of a list, such as "60s" to "1m0s", `Context.patch` should still recognize the
+    items by position and keep their original strings. Fields unknown to the items' Python class should be kept too.
     """
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
     stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
@@ -296,9 +302,9 @@ async def test_fully_reformatted_items_are_paired_by_order(server):
     assert found["items"] == [{"name": "60s", "note": 0, "size": 2}, {"name": "120s", "note": 1}]
 
 
-async def test_sorted_scalars_are_not_restored_by_index(server):
-    """When a model sorts the stored durations ["120s", "60s"] and the caller removes the last, the write should store
-    ["1m0s"], and not the "120s" that was at that index.
+async def test_removing_a_duration_from_a_sorted_list_keeps_the_right_one(server):
+    """When an attrs converter sorts the stored durations ["120s", "60s"] and a reconciler removes the longer one,
+    `Context.patch` should store the shorter one, as ["1m0s"].
     """
     spec = converting(list[Duration], sorted)
     found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
@@ -306,8 +312,8 @@ async def test_sorted_scalars_are_not_restored_by_index(server):
 
 
 async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
-    """When a patch replaces a list item that has a nested field unknown to the model, a warning should name the lost
-    field. Only removing an item should cause no warning.
+    """When `Context.patch` replaces a list item and so loses a nested field unknown to the item's Python class, it
+    should log a warning that names the field. Deleting an item without replacing it should log no such warning.
     """
     inner = make("attrs", size=(int, 0))
     item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
@@ -324,8 +330,8 @@ async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
 
 
 async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
-    """When one list in the reconciled object stores the attribute `pod_ip` as `podIP`, a new item of the same class in
-    another list should be written with `podIP` too.
+    """When a reconciler adds `Item(pod_ip=...)` to a new list, `Context.patch` should spell the field `podIP` if an
+    existing Item elsewhere in the object uses that spelling.
     """
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
     spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
@@ -406,9 +412,11 @@ def serialized(hint: Any, function: Any) -> Any:
         (tuple[str, pydantic.SecretStr], ("**********", "a"), ["**********", "a"], None),
     ],
 )
-async def test_pydantic_format_is_kept_and_warns_if_go_cannot_parse_it(server, caplog, hint, value, stored, warning):
-    """When pydantic serializes a value, its output should be stored unchanged, with a warning for a built-in format
-    that Go cannot parse, such as "PT1M" for a timedelta.
+async def test_patch_keeps_pydantic_format_and_warns_if_go_cannot_parse_it(
+    server, caplog, hint, value, stored, warning
+):
+    """When `Context.patch` is given a pydantic model, it should send values as pydantic serializes them. It should log
+    a warning if Go cannot parse pydantic's default format, such as "PT1M" for a timedelta.
     """
     spec = pydantic.create_model("Spec", it=(hint, ...), mask=(str, ...))(it=value, mask="**********")
     assert (await patched_without_a_model(server, spec))["it"] == stored
@@ -418,8 +426,8 @@ async def test_pydantic_format_is_kept_and_warns_if_go_cannot_parse_it(server, c
 
 
 async def test_bytes_of_a_pydantic_model_are_not_encoded_again(server):
-    """When a pydantic model's `bytes` field holds the stored base64 text and is set to `b"Yg=="`, the patch should
-    write "Yg==" without encoding it again.
+    """When a reconciler sets a pydantic `bytes` field to `b"Yg=="`, `Context.patch` should write "Yg==" without
+    base64-encoding it again, because pydantic does not base64-decode the field when reading.
     """
     spec = make("pydantic", data=(bytes, REQUIRED))
     assert await written_back(server, spec, {"data": "YQ=="}, setting(data=b"Yg==")) == {"data": "Yg=="}
@@ -456,15 +464,17 @@ async def test_apply_keeps_the_format_of_unchanged_values(server):
 
 
 async def test_true_in_place_of_one_is_a_change(server):
-    """When 1 is changed to True, that should count as a change, although Python calls them equal."""
+    """When a reconciler changes a spec field from 1 to True, `Context.patch` should write `true` to the server,
+    although `1 == True` in Python.
+    """
     spec = make("attrs", it=(Any, None), size=(int, 0))
     found = await written_back(server, spec, {"it": 1}, setting(it=True, size=1))
     assert found["it"] is True
 
 
 async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
-    """When a list item is replaced by a plain dict with another `name`, the write should not warn about losing the old
-    item's fields that the model does not declare.
+    """When a reconciler replaces a decoded list item with a plain dict that has another `name`, `Context.patch` should
+    not warn about losing fields unknown to the old item's Python class.
     """
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
@@ -476,8 +486,9 @@ async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a list has an item whose `name` is empty or a number, a write should not use `name` as the merge key. A
-    renamed item should therefore keep its stored fields that the model does not declare.
+    """When a reconciler renames an item in a list with empty or numeric names, `Context.patch` should preserve fields
+    unknown to the item's Python class. Such names are not used as merge keys, so the item counts as edited, not
+    replaced.
     """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
@@ -487,8 +498,8 @@ async def test_empty_or_numeric_names_do_not_identify_items(server, names):
 
 
 async def test_changed_default_map_is_written_in_full(server):
-    """When the stored object lacks `limits` and the caller adds `b` to the model's default `{"a": 1}`, the patch should
-    write both `a` and `b`.
+    """When an absent map field is decoded as its class's default `{"a": 1}` and a reconciler adds the key `b`,
+    `Context.patch` should write both `a` and `b`.
     """
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
@@ -509,9 +520,9 @@ async def test_none_in_place_of_a_default_factory_removes_the_field(server):
     assert "spec" not in server.objects(WEBSITES)[0]
 
 
-async def test_none_in_place_of_another_default_removes_the_field(server):
-    """When a patch is an attrs instance with `spec=None`, and the default of `spec` is not None, the stored spec should
-    be removed.
+async def test_explicit_none_removes_a_top_level_field(server):
+    """When `Context.patch` is given an attrs instance with `spec=None`, it should remove the stored spec. The class's
+    default for `spec` is not None, so the caller must have set None on purpose.
     """
     site = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(Any, "unset"))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
@@ -519,9 +530,9 @@ async def test_none_in_place_of_another_default_removes_the_field(server):
     assert "spec" not in server.objects(WEBSITES)[0]
 
 
-async def test_default_none_entry_in_a_map_is_not_written(server):
-    """When an attrs converter adds `cpu: None` to a map in a list item, writing the item back should not store that
-    entry.
+async def test_none_entry_added_by_a_converter_is_not_written(server):
+    """When an attrs converter adds `cpu: None` to a list item's map during decoding and a reconciler edits another
+    entry, `Context.patch` should not write `cpu` to the server.
     """
 
     @attrs.define
@@ -536,8 +547,9 @@ async def test_default_none_entry_in_a_map_is_not_written(server):
 
 
 async def test_template_field_reset_to_its_default_is_written(server):
-    """When `spec.template.size` is changed from 3 to its default 0, the patch should write 0, even though the template
-    has `metadata` and so resembles a top-level object.
+    """When a reconciler resets `spec.template.size` from 3 to its default 0, `Context.patch` should write 0. Although
+    the template has `metadata`, it must not be treated as a top-level object, whose empty defaults are left out of
+    patches.
     """
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
     stored = {"template": {"metadata": {"name": "t"}, "size": 3}}

@@ -66,8 +66,9 @@ async def apps_on_the_node(scene: Scene) -> list[str]:
 
 @pytest.mark.parametrize("program", PROGRAMS)
 async def test_drain_waits_for_graceful_termination(scene: Scene, program: str) -> None:
-    """When pods have a preStop hook, ignore the stop signal, have a sidecar or belong to a Job, the drain should let
-    each terminate in its own way, and return only after all are gone.
+    """When a node is drained, the drain should let its pods terminate gracefully and return only after all are gone. A
+    Job's pod and pods with a preStop hook or sidecar should exit with 0, and only a pod that ignores the stop signal
+    should be killed.
     """
     hook = {"preStop": {"exec": {"command": ["sh", "-c", "sleep 3; touch /tmp/hook"]}}}
     await replica_set(scene, "hook", container(scene, STOPS_AFTER_HOOK, lifecycle=hook))
@@ -103,9 +104,9 @@ async def test_static_pod_keeps_running(scene: Scene) -> None:
 
 
 async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene: Scene) -> None:
-    """When all pods of a PDB are on a dead node, the drain should be blocked, as kubectl's is. Once the PDB allows
-    evicting unhealthy pods, the drain should report their termination as unconfirmed, whereas kubectl waits until its
-    timeout.
+    """When all pods of a PDB are on a powered-off node, the drain should be blocked until the PDB sets
+    `unhealthyPodEvictionPolicy: AlwaysAllow`. It should then succeed and list the pods as `unconfirmed`, because no
+    kubelet can confirm that they have stopped.
     """
     node = scene.nodes[0]
     await replica_set(scene, "web", container(scene, STOPS), replicas=2, terminationGracePeriodSeconds=2)
@@ -133,8 +134,8 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
 
 async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Scene) -> None:
     """When a pod ignores SIGTERM and is already terminating with a 600 s grace period, `drain --grace-period=2` should
-    time out, explain that the kubelet does not shorten the period, and suggest uncordoning only the node that it
-    cordoned.
+    time out and explain that the kubelet does not shorten that period. Its suggested uncordon command should omit a
+    second node that was cordoned before the drain.
     """
     node, cordoned_before = scene.nodes
     script = "trap 'echo signalled' TERM INT; touch /tmp/ready; while [ ! -e /tmp/stop ]; do sleep 1; done"
@@ -176,10 +177,12 @@ async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene)
 
 
 @pytest.mark.parametrize(("flag", "condition"), [("--pod-selector", "Complete"), ("--last", "Failed")])
-async def test_a_job_drains_its_own_node(scene: Scene, flag: str, condition: str) -> None:
-    """When the example Job in docs/howto/deploy.md drains the node that it runs on, it should complete, because
-    `--pod-selector` excludes its own pod. If it uses `--last` to evict its own pod last, the Job should fail, as the
-    page warns.
+async def test_job_draining_its_own_node_completes_only_if_it_excludes_its_pod(
+    scene: Scene, flag: str, condition: str
+) -> None:
+    """When the example Job in docs/howto/deploy.md drains its own node, it should complete, because `--pod-selector`
+    excludes its own pod. With `--last` instead, the Job should fail, because the drain eventually evicts its own pod
+    and is interrupted.
     """
     await replica_set(scene, "web", container(scene, STOPS))
     await scene.ready_pods("web")

@@ -131,7 +131,9 @@ async def test_standby_takes_over_when_the_leaders_node_fails(scene: Scene, mani
 
 
 async def test_pod_deleted_during_startup_exits_without_taking_the_lease(scene: Scene, manifest: list[Object]) -> None:
-    """When a pod is deleted before its Manager has started, it should exit without being killed or taking the Lease."""
+    """When an operator's pod is deleted while Python is still importing modules, the process should exit without
+    needing SIGKILL and without acquiring the leader election Lease.
+    """
     # The program waits for the stop signal as a slow import would. It continues after 15 s of the 30 s grace period.
     slow_start = "import time; print('importing', flush=True); time.sleep(15); exec(open('/main.py').read())"
     manifest[-1]["spec"]["template"]["spec"]["containers"][0]["command"] = ["python", "-c", slow_start]

@@ -250,10 +250,10 @@ def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
     promtool(tmp_path, "test", "rules", "generated.yaml")
 
 
-def test_gauges_omit_a_node_between_its_interval_and_next_attempt() -> None:
-    """When a blocked node's 30 s retry delay has ended, the gauges `eviction_blocked_keys` and
-    `eviction_oldest_block_seconds` should drop to 0. After another rejection, the block's age should count from the
-    first rejection again.
+def test_blocked_eviction_gauges_drop_to_zero_once_a_retry_is_due() -> None:
+    """When a PDB has blocked an eviction and the retry delay has passed, the gauges `eviction_blocked_keys` and
+    `eviction_oldest_block_seconds` should drop to 0. If the retry is rejected too, the second gauge should show the
+    time since the original rejection.
     """
     time, registry = 0.0, CollectorRegistry()
     throttle = EvictionThrottle(interval=30, clock=lambda: time)
@@ -327,8 +327,9 @@ def fires(directory: Path, input_series: list[dict[str, str]], expected: set[str
 def test_lasting_request_failures_fire_exactly_one_alert(
     latency: float, retry_after: float | None, outcomes: list[str], tmp_path: Path
 ) -> None:
-    """When an informer's requests keep failing, only the InformerFailing alert should fire. If its watch still works
-    now and then, only InformerRequestsRefused should fire.
+    """When all of an informer's requests keep failing, only the InformerFailing alert should fire. If a watch succeeds
+    every five minutes between the failures, only InformerRequestsRefused, the alert for intermittent failures, should
+    fire.
     """
     times = failures(latency, retry_after)
     fires(tmp_path, scraped(times, lambda time: time < BEGIN, outcomes), {"InformerFailing"})

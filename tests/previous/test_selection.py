@@ -11,9 +11,10 @@ class OwnError(ValueError):
 
 
 @pytest.mark.parametrize("kind", [TypeError, ValueError, RuntimeError])
-def test_message_of_a_programming_mistake_may_change(kind):
-    """When a TypeError, ValueError or RuntimeError has a message that differs from `match`, `raises_in_any_wording`
-    should accept it.
+def test_match_is_ignored_for_type_value_and_runtime_errors(kind):
+    """When a plain TypeError, ValueError or RuntimeError is raised, the `pytest.raises` substitute used for the
+    previous release's tests should ignore its `match=` pattern. These errors report programming mistakes, so their
+    messages may be reworded.
     """
     with raises_in_any_wording(kind, match="old") as raised:
         raise kind("new")
@@ -23,9 +24,10 @@ def test_message_of_a_programming_mistake_may_change(kind):
 @pytest.mark.parametrize(
     ("expected", "raised"), [(ValueError, OwnError), (InformerError, InformerError), (KeyError, KeyError)]
 )
-def test_message_of_any_other_exception_must_match(expected, raised):
-    """When an exception is not exactly a TypeError, ValueError or RuntimeError (a KeyError or a subclass of ValueError,
-    for example), `raises_in_any_wording` should require its message to match.
+def test_match_is_enforced_for_key_errors_and_custom_exceptions(expected, raised):
+    """When a KeyError or a custom exception is raised, the `pytest.raises` substitute used for the previous release's
+    tests should enforce its `match=` pattern. Only a plain TypeError, ValueError or RuntimeError may be reworded
+    between releases.
     """
     with raises_in_any_wording(expected, match="old"):
         raise raised("old")
@@ -33,8 +35,10 @@ def test_message_of_any_other_exception_must_match(expected, raised):
         raise raised("new")
 
 
-def test_the_type_is_still_required():
-    """When the wrong type of exception is raised, or none at all, `raises_in_any_wording` should fail the test."""
+def test_lenient_raises_fails_on_a_wrong_or_missing_exception():
+    """When the wrong type of exception is raised, or none at all, the lenient `pytest.raises` substitute used for the
+    previous release's tests should still fail the test.
+    """
     with pytest.raises(ValueError, match="old"), raises_in_any_wording(TypeError, match="old"):
         raise ValueError("old")
     with pytest.raises(pytest.fail.Exception), raises_in_any_wording(TypeError, match="old"):

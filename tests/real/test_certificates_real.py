@@ -135,7 +135,9 @@ async def test_certificate_from_an_unknown_ca_is_reported_as_401(core: Cluster, 
 
 
 async def test_certificate_renewal_during_a_watch_needs_no_relist(core: Cluster, package: str, tmp_path: Path) -> None:
-    """When the certificate is renewed during a watch, the informer should keep receiving events without a relist."""
+    """When an informer's client certificate is renewed during a watch, the informer should keep receiving events
+    without a relist.
+    """
     widgets, namespace = await core.widgets(), await core.namespace()
     authority, home = authority_of(core, tmp_path / "authority"), Home.make(tmp_path / "home", core)
     home.install(authority.issue("first", subject="/O=system:masters"))

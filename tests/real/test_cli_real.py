@@ -74,7 +74,9 @@ async def test_names_of_built_in_kinds_resolve(core: Cluster) -> None:
 
 
 async def test_ambiguous_short_name_is_rejected(old: Cluster) -> None:
-    """When an old server has a kind in two API groups, the CLI should reject the short name and list both full names."""
+    """When the CLI is given a short name that matches resources in two API groups, as `ing` does on Kubernetes 1.20, it
+    should fail and list both full names.
+    """
     with pytest.raises(
         CommandError, match="use one of these full names: ingresses.v1.networking.k8s.io, ingresses.v1beta1.extensions"
     ):
@@ -105,8 +107,9 @@ async def test_scan_finds_an_invalid_object_and_its_command_fixes_it(
 async def test_scan_uses_the_nodepool_schema_and_prints_valid_rules(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When the published NodePool CRD is installed, the CLI should scan with that CRD's schema, and print validation
-    rules that the server accepts.
+    """When `kube-informer scan --print-rules` turns a duration check into a CEL validation rule for HyperShift's
+    NodePool CRD, the API server should accept the printed CRD patch. A scan that validates against this CRD with
+    `--crd-schema` should also succeed.
     """
     pytest.importorskip("jsonschema")
     await core.discovered(await core.nodepools())

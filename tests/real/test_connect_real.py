@@ -248,8 +248,9 @@ async def target_of_kubectl(flags: list[str], context: str | None) -> tuple[str,
 async def test_generated_kubeconfigs_resolve_as_in_kubectl(
     core: Cluster, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `KUBECONFIG` lists randomly generated files, the client should use the same cluster and user as kubectl, or
-    raise a one-line ConfigError that contains no credentials.
+    """When `KUBECONFIG` lists randomly generated files, `informer.connect` should choose the same cluster and user as
+    kubectl. It may fail only if kubectl cannot authenticate either, and then with a one-line ConfigError that contains
+    no credentials.
     """
     home = path.parent
     generator = Generator(core, home, ["admin-token", "viewer-token", token_of(await core.account())])

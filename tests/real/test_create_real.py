@@ -109,7 +109,7 @@ async def test_switch_to_recreate_suggests_a_working_patch(core: Cluster, place:
         assert (await context.apply(DEPLOYMENTS, recreating))["spec"]["strategy"] == {"type": "Recreate"}
 
 
-async def test_error_suggests_before_first_apply_without_managed_fields(core: Cluster, place: Place):
+async def test_apply_error_suggests_a_fix_for_an_object_without_managed_fields(core: Cluster, place: Place):
     """When `context.apply` changes an env var from `value` to `valueFrom` in a Deployment without managedFields, the
     422 error should suggest `take_fields_of=['before-first-apply']`, and that argument should make the apply succeed.
     """

@@ -89,9 +89,9 @@ async def store(core: Cluster, folder: Path, labels: dict[str, str]) -> tuple[Re
 
 
 @pytest.mark.parametrize("name", REPORTS)
-async def test_log_line_of_a_public_report_identifies_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
-    """When `scan --error` is given a decoding error copied from a public bug report, it should identify the invalid
-    object and field, and suggest scan arguments that find the same object. After the fix, it should find nothing.
+async def test_scan_traces_a_logged_decoding_error_to_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
+    """When `kube-informer scan --error` is given a decoding error from another project's bug report, it should find the
+    object and field that cause the error. Once that field is corrected, it should find nothing.
     """
     folder = shared_files() / "data" / "unreadable" / name
     case = json.loads((folder / "case.json").read_text())
@@ -146,8 +146,8 @@ async def test_client_go_log_identifies_the_invalid_nodepool(core: Cluster, scan
 
 
 async def test_forbidden_resource_is_reported_with_exit_code_2(core: Cluster, scan: Any) -> None:
-    """When the message given to `scan --error` names no kind and listing one custom resource is forbidden, the command
-    should report that it could not list that resource and exit with 2.
+    """When `kube-informer scan --error` searches the cluster for the cause of a decoding error and is forbidden to list
+    one resource, it should report that and exit with 2.
     """
     allowed, forbidden = await core.widgets(), await core.widgets()
     await core.discovered(allowed)

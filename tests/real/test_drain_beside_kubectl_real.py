@@ -210,7 +210,10 @@ async def judge(kubeconfig: Path, scenes: dict[str, Scene], cache: Path) -> None
 
 
 async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubeconfig: Path, tmp_path: Path) -> None:
-    """When a scenario that once exposed a bug is replayed, our drain should do no worse than `kubectl drain`."""
+    """When `kube-informer drain` runs in a scenario that once exposed a bug, it should succeed if `kubectl drain` does,
+    remove the pods that kubectl removes, and cause no additional outage. One such scenario has a system-critical pod
+    next to a pod whose PDB blocks its eviction.
+    """
     await judge(core_kubeconfig, KNOWN, tmp_path)
 
 
@@ -218,5 +221,7 @@ async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubec
 async def test_drain_is_no_worse_than_kubectl_in_generated_scenarios(
     core_kubeconfig: Path, tmp_path: Path, seeds: range
 ) -> None:
-    """When our drain and `kubectl drain` run in the same randomly generated scenario, ours should do no worse."""
+    """When `kube-informer drain` runs on randomly generated workloads and PDBs, it should succeed if `kubectl drain`
+    does, remove the pods that kubectl removes, and cause no additional outage.
+    """
     await judge(core_kubeconfig, {f"seed {seed}": generate(seed) for seed in seeds}, tmp_path)

@@ -55,8 +55,8 @@ class Draining:
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(pool: Pool, selector: str) -> None:
-    """When a webhook turns an eviction into a dry run and strips the pod's labels and ownerReferences, `drain` should
-    still wait until that pod is deleted.
+    """When an eviction succeeds but the pod keeps running, `drain` should wait until someone else deletes the pod. Here
+    an admission webhook adds `dryRun` to the eviction request, and removes the pod's labels and ownerReferences.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
@@ -213,7 +213,7 @@ async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, w
     assert (first != second, later) == (True, [first, second, first])
 
 
-async def test_node_keeps_its_turn_after_a_transient_error(pool: Pool) -> None:
+async def test_drain_finishes_the_first_node_despite_a_transient_error(pool: Pool) -> None:
     """When PDBs allow just enough disruptions to empty one of two nodes, `drain` should spend them all on the first
     node. A transient 500 for one eviction should not make it switch to the second node.
     """

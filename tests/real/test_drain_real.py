@@ -162,8 +162,8 @@ async def test_pod_that_tolerates_the_cordon_is_evicted_once(pool: Pool) -> None
 
 
 async def test_grace_period_is_shortened_and_deletion_bypasses_the_pdb(pool: Pool) -> None:
-    """When one pod has an hour to terminate and a PDB blocks another, `grace_period` should shorten the hour, and
-    `disable_eviction` should delete the blocked pod.
+    """When `drain` is called with `grace_period=1`, it should cut the one-hour grace period of an already terminating
+    pod to one second. With `disable_eviction=True`, it should delete a pod even though a PDB protects that pod.
     """
     api, (node,) = pool.cluster.client, await pool.nodes(1)
     await pool.app("slow", 1, stops_after="never", terminationGracePeriodSeconds=3600)
@@ -271,8 +271,8 @@ async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
 
 
 async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None:
-    """When nodes have DaemonSet pods, `kube-informer drain` should fail without `--ignore-daemonsets`, and drain with
-    the documented flags and the names that kubectl prints.
+    """When `kube-informer drain` is given the output of `kubectl get nodes -o name` and `--ignore-daemonsets`, it
+    should drain those nodes and leave their DaemonSet pods. Without that flag, it should fail and evict nothing.
     """
     nodes = await pool.nodes(2, retire=pool.namespace)
     await pool.app("web", 2)

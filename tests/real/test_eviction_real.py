@@ -260,8 +260,8 @@ async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) ->
 
 
 async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: World) -> None:
-    """When a watched PDB starts to allow a disruption, the pod that it blocked should be evicted after at most 2 s of
-    requeue delay, although rejected evictions are set to be retried only hourly.
+    """When a watch event shows that a PDB now allows a disruption, the pod that the PDB blocked should be evicted after
+    at most 2 s of waiting. The regular retry would come only after an hour.
     """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)

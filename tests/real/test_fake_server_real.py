@@ -472,8 +472,9 @@ async def test_watch_events_match_the_real_server(crd_kubeconfig: Path) -> None:
 async def test_resource_version_of_a_deletion_matches_the_real_server(
     core_kubeconfig: Path, kind: str, spec: dict[str, Any]
 ) -> None:
-    """When a DELETE returns the object, it should have the DELETED event's resourceVersion, unlike the response to a
-    patch that removes the last finalizer.
+    """When a DELETE removes an object, the response and the DELETED watch event should have the same resourceVersion,
+    on both the fake and the real API server. If a patch completes the deletion by removing the last finalizer, the two
+    versions should differ.
     """
     async with both(core_kubeconfig, Resource("", "v1", f"{kind.lower()}s", kind=kind)) as sides:
         accounts = Resource("", "v1", "serviceaccounts").path(sides[0].namespace)

@@ -230,8 +230,8 @@ PIECES = [
 
 @pytest.mark.parametrize("shell", [one for one in ("sh", "bash", "zsh", "ksh") if shutil.which(one)])
 async def test_arbitrary_string_is_stored_as_typed(core: Cluster, shell: str) -> None:
-    """When a user gives an arbitrary string to a suggested kubectl fix command, the command should store exactly that
-    string. It may fail only if the string has a control character.
+    """When `scan` suggests a kubectl command to fix an invalid field and the user fills in an arbitrary string, the
+    command should write exactly that string to the field. It may fail only if the string has a control character.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
@@ -267,8 +267,8 @@ async def test_arbitrary_string_is_stored_as_typed(core: Cluster, shell: str) ->
 
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_commands_restore_an_object_with_a_client_model(core: Cluster, client: str) -> None:
-    """When invalid fields keep an object from decoding into a Kubernetes client's `V1Pod` class, the suggested kubectl
-    commands should be able to restore the original, valid object.
+    """When invalid fields keep an object from decoding into a Kubernetes client's `V1Pod` class, the library should
+    suggest kubectl commands that repair the object once the correct values are filled in.
     """
     chance = random.Random(client)
     container = {"name": "a", "args": ["1"], "tty": True, "ports": [{"containerPort": 80}]}

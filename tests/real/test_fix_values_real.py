@@ -33,9 +33,10 @@ PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#",
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> None:
-    """When a user runs a suggested kubectl fix command with any text as `VALUE`, valid JSON should be stored as its
-    parsed value. Other text should be stored as a string, or be rejected without changing the object.
+async def test_fix_command_parses_the_new_value_as_json(core: Cluster, shell: str) -> None:
+    """When `scan` suggests a kubectl command to fix a field, that command should parse the user's new value as JSON.
+    Text that is not JSON, such as `010`, should be rejected for an integer or array field, and stored as a string if
+    the field's type is unknown.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
@@ -103,9 +104,11 @@ async def commands_for(core: Cluster, capsys: Any, resource: Any, namespace: str
     return {entry["name"]: entry["commands"][0] for entry in report["bad"]}
 
 
-async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a suggested kubectl fix command sets a field of unknown type, the value should be stored exactly as typed:
-    `5` as a number, but `1.30` as a string, because as a number it would become 1.3.
+async def test_fix_command_preserves_the_digits_that_the_user_entered(
+    core: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When `scan` suggests a kubectl command to set a field of unknown type, that command should preserve the digits
+    that the user enters. `5` is stored as a number, but `1.30` as a string, because as a number it would become 1.3.
     """
     chance = random.Random(0)
     numbers = ["5", "-1.3", "0.000001", "1766769344000000001", "1.23456789012345"]
@@ -129,8 +132,8 @@ async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.Captur
 async def test_value_is_stored_with_a_type_that_the_server_accepts(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When a suggested kubectl fix command sets a missing field, it should store a type that the field's schema
-    accepts. For example, `1.5` becomes a string in an int-or-string field.
+    """When `kube-informer scan` prints a kubectl command to set a missing field, that command should store the user's
+    value with a type that the field's schema accepts. For example, `1.5` becomes a string in an int-or-string field.
     """
     properties = {
         "version": {"type": "string"},

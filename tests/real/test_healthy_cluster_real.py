@@ -166,8 +166,8 @@ def batches(lines: list[str]) -> Iterator[str]:
 async def test_valid_objects_are_never_blamed_for_an_error(
     server: OwnServer, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When every object is valid, `scan --error` should report no invalid object and print no fix command, whichever
-    kind the error names.
+    """When `kube-informer scan --error` searches for the cause of a decoding error in a cluster with only valid
+    objects, it should report none as invalid and suggest no fix.
     """
     chance = random.Random(SEED)
     reports = sorted(shared_files().glob("data/unreadable/*/case.json"))

@@ -196,7 +196,9 @@ async def test_wait_for_sync_raises_if_listing_is_forbidden(core: Cluster) -> No
 
 
 async def test_informer_syncs_with_a_bearer_token(core: Cluster) -> None:
-    """When a context has a token instead of a certificate, the informer should work with it."""
+    """When the kubeconfig has a bearer token instead of a client certificate, the informer should authenticate and sync
+    its cache.
+    """
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {}})
     api = await core.api_client(kubeconfig=await core.account(may_read(widgets)))

@@ -46,9 +46,7 @@ def assert_same_objects(directory: Path, files: list[bytes]) -> None:
 
 
 def test_kubectl_reads_the_same_objects(directory: Path) -> None:
-    """When the unit tests of `load_manifests` expect a file to yield a list of objects, kubectl should read the same
-    objects from that file.
-    """
+    """When `load_manifests` and kubectl read the same manifest files, they should produce the same objects."""
     assert_same_objects(directory, [text.encode() for text in FILES])
 
 

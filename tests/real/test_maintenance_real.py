@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When PDBs block the drains of two nodes, docs/examples/maintenance.py should keep reconciling at its usual rate,
-    with separate eviction retries and timeouts per node. An invalid Maintenance object should not interfere.
+    """When PDBs block the drains of two nodes, the operator in docs/examples/maintenance.py should keep reconciling at
+    its usual rate, but retry a blocked eviction at most every 30 s. Each node should have its own drain timeout.
     """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
     nodes: dict[str, str] = {}

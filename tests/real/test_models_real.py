@@ -167,8 +167,9 @@ async def test_quantity_parsing_and_formatting_match_the_server(core: Cluster) -
 @each_library
 @pytest.mark.one_client
 async def test_fix_commands_work_with_every_model_library(core: Cluster, library: str) -> None:
-    """When an object does not decode into the informer's model class, the suggested kubectl command should fix it, and
-    the informer should then deliver it. This should hold for each model library, such as attrs or pydantic.
+    """When an object does not decode into the user's class, the informer should suggest a kubectl command that fixes
+    the object, and deliver the object after that command has run. This should hold for each supported class library,
+    such as attrs or pydantic.
     """
     group = make(library, max_surge=(int | str, 0), mode=(Literal["A", "B"], REQUIRED))
     spec = make(

@@ -154,8 +154,9 @@ async def ports_after_an_edit(api: Any, namespace: str, resource: Resource, make
 async def test_error_for_a_manually_edited_port_suggests_a_working_argument(
     core: Cluster, place: Place, resource, make
 ):
-    """When `context.apply` fails because someone edited a named port by hand, the error should suggest an argument that
-    makes the apply succeed, on both the real and the fake API server.
+    """When `context.apply` fails because `kubectl edit` changed a named port's number, the error should suggest
+    `take_fields_of=['kubectl-edit']`, which makes the apply succeed. Server-side apply merges ports by number, so two
+    ports would otherwise have the same name.
     """
     real = await ports_after_an_edit(core.client, place.name, resource, make)
     assert real[1:] == [[82], ["shop"]]
@@ -347,8 +348,9 @@ async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
 
 @pytest.mark.parametrize("with_fields", [True, False])
 async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fields):
-    """When a PVC and its owner are restored from a backup, `context.apply` should set the owner reference again: at
-    once if the backup kept managedFields, and otherwise after the user runs the command shown in the error.
+    """When a PVC is restored from a backup without its owner reference, `context.apply(adopt=False)` should add the
+    reference again. If the backup also lacks managedFields, the apply should raise an error that suggests a command,
+    and succeed once that command has run.
     """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data"}, "spec": spec}

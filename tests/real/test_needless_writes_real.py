@@ -115,7 +115,9 @@ def mutations(body: Any, stored: Any):
 
 @pytest.mark.parametrize("resource", BODIES, ids=lambda one: one.kind if one else "Widget")
 async def test_predicted_no_op_apply_changes_nothing_on_the_server(cluster: Cluster, resource):
-    """When an apply is predicted to be a no-op, its dry run should change neither the object nor its field ownership."""
+    """When the library predicts that a server-side apply is a no-op, a real API server should agree: sent with
+    `dryRun=All`, the apply changes neither the object nor its field ownership.
+    """
     body, theirs = BODIES[resource]
     if resource is None or not cluster.serves_core:
         body, theirs = BODIES[None] if resource is None else ({"metadata": {}, "spec": body}, {"spec": theirs})
@@ -182,8 +184,9 @@ async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
 
 
 async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: Cluster, namespace, caplog):
-    """When `take_fields_of` takes over a field manager that wrote an HPA through another API version, a field specific
-    to that version should either be removed, or stay with that manager with a logged warning.
+    """When `context.apply(take_fields_of=["old"])` takes over an HPA from the field manager "old", fields that the
+    apply omits should be removed, even if "old" used another API version. The server cannot remove a defaulted field
+    across versions, so such a field should keep its owner and cause a warning.
     """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")
@@ -216,8 +219,8 @@ async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: 
 
 
 async def test_apply_succeeds_if_managed_fields_name_a_removed_version(cluster: Cluster, caplog):
-    """When managedFields name a version that was removed from the CRD, an apply should succeed and keep that manager's
-    fields.
+    """When an object has a managedFields entry for an API version that was removed from the CRD, `context.apply` should
+    succeed and keep that entry's fields. A plain server-side apply gets a 500.
     """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     name, old = f"widgets.{widgets.group}", Resource(widgets.group, "v1alpha1", "widgets", kind="Widget")
@@ -257,7 +260,9 @@ async def test_apply_succeeds_if_managed_fields_name_a_removed_version(cluster: 
 
 
 async def test_scale_and_status_of_another_object_can_be_patched(core: Cluster, namespace):
-    """When a reconcile patches another object's scale and status, both patches should succeed, with or without a cache."""
+    """When a reconcile function calls `context.patch_object` on a Deployment's scale and status subresources, both
+    patches should succeed, whether or not the operator has an informer for Deployments.
+    """
     body = BODIES[DEPLOYMENTS][0]
     await core.create(DEPLOYMENTS, body | {"metadata": {"name": "d", "namespace": namespace}})
     for number, cached in enumerate([(), (DEPLOYMENTS,)], start=1):

@@ -148,8 +148,9 @@ def send(process: asyncio.subprocess.Process, what: signal.Signals) -> None:
 async def test_operator_fails_over_without_overlapping_leaders(
     server: OwnServer, core: Cluster, operators: Operators, tmp_path: Path
 ) -> None:
-    """When the leader is terminated, paused or killed, or the server restarts, a replica should continue, and no leader
-    should write after its successor.
+    """When an operator's leader is terminated, paused or killed, another replica should become the leader, and the old
+    leader should never write after the new one. The operator should also have a leader again after an API server
+    restart.
     """
     widgets, namespace = operators.widgets, operators.namespace
     account = await core.account(*(await role_of(operators, tmp_path))["rules"])

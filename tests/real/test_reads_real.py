@@ -100,7 +100,9 @@ async def test_resource_for_matches_kubectl_api_resources(core):
 
 
 async def test_new_crd_is_usable_in_the_same_reconcile(cluster):
-    """When a reconcile applies a CRD, or a new version of it, it should be able to apply such an object right away."""
+    """When a reconcile function applies a new CRD or adds a version to one, it should be able to apply a custom
+    resource of that kind and version right away.
+    """
     group, namespace = f"g{uuid.uuid4().hex[:10]}.kube-informer.test", await cluster.namespace()
 
     async def install(context):

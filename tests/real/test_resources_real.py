@@ -20,8 +20,8 @@ async def test_constants_match_discovery(core: Cluster) -> None:
 
 
 async def test_constants_match_an_old_server(old: Cluster) -> None:
-    """When a server runs an old Kubernetes version, it should serve exactly those resource constants, such as `PODS`,
-    that the API reference lists for that version.
+    """When the API server runs Kubernetes 1.20, its stable, listable built-in resources should match the constants,
+    such as `PODS`, that docs/reference/resources.md lists as available in 1.20.
     """
     await compare_with_discovery(old)
 

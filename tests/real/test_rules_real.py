@@ -171,8 +171,9 @@ async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) ->
 
 
 async def test_admission_policy_rejects_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When the CLI turns client-side field checks into a ValidatingAdmissionPolicy, the server should reject exactly
-    the objects that fail those checks. This includes fields that a CRD validation rule cannot cover.
+    """When `scan --print-rules` generates a ValidatingAdmissionPolicy from checks such as "this field must be a
+    duration", the API server should reject exactly the objects that fail those checks. This includes fields that a CRD
+    validation rule cannot cover.
     """
     resource = await core.widgets(schema=SCHEMA)
     more = [
@@ -189,8 +190,9 @@ async def test_admission_policy_rejects_what_checks_find(core: Cluster, printed:
 
 
 async def test_new_rule_keeps_an_existing_invalid_object_editable(core: Cluster, printed: Any) -> None:
-    """When a rule is added while an invalid object exists, the server should reject new invalid values, but accept the
-    fix and edits of other fields (validation ratcheting, enabled since Kubernetes 1.30).
+    """When a CEL rule from `scan --print-rules` is added to a CRD, an existing object that violates the rule should
+    remain editable (validation ratcheting, since Kubernetes 1.30). The API server should reject only writes that set a
+    new invalid value.
     """
     resource = await core.widgets(schema=SCHEMA)
     namespace = await core.namespace()

@@ -123,10 +123,12 @@ async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> N
         await until(lambda: f"{late}/c" in runs)
 
 
-async def test_unselected_object_is_finalized_only_on_request(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object with the controller's finalizer stops matching the informer's label selector, the controller
-    should only log a warning. If the finalizer was registered with `unselected=True`, deleting such an object should
-    still run the cleanup, even after a restart.
+async def test_finalizing_objects_outside_the_label_selector_is_opt_in(
+    core: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an object stops matching the informer's label selector and is later deleted, a finalizer registered with
+    `unselected=True` should still run, even after a restart. Without that option, the controller should only log a
+    warning when the object stops matching.
     """
     namespace, finalized = await core.namespace(), Calls()
     role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}

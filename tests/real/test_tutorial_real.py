@@ -24,7 +24,9 @@ def tutorial(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 async def test_tutorial_operator_writes_the_config_map_and_status(core: Cluster, tutorial: Any) -> None:
-    """When a Website is created, it should get its ConfigMap and a status with every field that the operator writes."""
+    """When a custom resource of the tutorial's kind Website is created, the tutorial's operator should create a
+    ConfigMap for it and write its status. The CRD's schema should prune none of the status fields.
+    """
     crd = yaml.safe_load((DOCS / "examples" / "websites.crd.yaml").read_text())
     await core.lock(crd["metadata"]["name"])
     try:

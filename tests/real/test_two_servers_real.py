@@ -181,8 +181,8 @@ async def test_server_without_an_api_group_causes_no_false_deletions(server: Own
 
 
 async def test_informer_fails_over_from_a_silent_server(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a server vanishes and its connections stay open, the informer should switch servers after the silence
-    timeout, without an error.
+    """When one of two load-balanced API servers dies without closing its connections, the informer should time out its
+    idle watch and switch to the other server, without reporting an error.
     """
     monkeypatch.setattr(timeouts, "WATCH_SILENCE", SILENCE)
     async with scene(server, InformerOptions()) as it:

@@ -94,8 +94,8 @@ async def scan(cluster: Cluster, capsys: pytest.CaptureFixture[str], *arguments:
 async def test_scan_finds_the_object_that_fails_conversion(
     server: OwnServer, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a conversion webhook fails for one object, the logged scan command should find the object and print a
-    command that fixes it.
+    """When a conversion webhook fails for one object, the informer should log a suggestion to run `python -m informer
+    scan`. That scan should find the object and print a command with which the user can fix it.
     """
     async with (
         server.cluster() as cluster,

@@ -441,8 +441,8 @@ def outcomes(kubeconfig: Path) -> dict[str, BaseException | None]:
 def test_wait_and_kubectl_give_the_documented_verdicts(
     name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When this library and kubectl wait for the same object in an edge case, each should succeed or fail as
-    documented.
+    """When `wait_for` and kubectl wait for the same object, such as a failing Job or a paused Deployment, their results
+    should differ only as docs/waiting.md describes. Each function in `SCENES` sets up one case and asserts its results.
     """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:

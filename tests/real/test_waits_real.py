@@ -137,7 +137,9 @@ async def test_wait_survives_a_silently_dead_connection(
 
 @pytest.mark.parametrize("client", ["connect", "kubernetes_asyncio", "blocking.connect", "kubernetes"])
 async def test_concurrent_waits_do_not_block_other_requests(client: str, cluster: Cluster) -> None:
-    """When 200 waits share a client, all should watch at once, and the client should still serve other requests."""
+    """When 200 concurrent `wait_for` calls share one API client, all 200 watches should be open at once, and another
+    request through that client should still succeed.
+    """
     namespace = await cluster.namespace()
     names = [f"secret-{number}" for number in range(MANY)]
     for name in [*names, "other"]:

@@ -245,7 +245,8 @@ async def test_apply_is_skipped_until_an_owned_field_changes(core: Cluster, plac
 
 
 async def test_write_fight_warning_names_the_field_and_the_other_manager(core: Cluster, place: Place, caplog):
-    """When another client keeps changing an image, the operator should log that field manager, the field and a working
+    """When an operator applies a Deployment and another client keeps overwriting the container image, the operator
+    should log a warning that names the field and the other client's field manager. The warning should include a working
     diagnostic command.
     """
 
@@ -353,8 +354,9 @@ async def test_apply_works_when_owner_reference_permissions_are_enforced(openshi
 
 
 async def test_role_with_only_the_write_verbs_is_sufficient(core: Cluster, place: Place):
-    """When an operator's Role grants the verbs of its writes but no extra read permissions, the writes should still
-    handle conflicts, the adoption of existing objects, and references to other owners.
+    """When an operator may create and patch ConfigMaps but not read them, `context.apply` should still be able to adopt
+    an existing ConfigMap and to set owner references. It should also refuse to restore a reference that `kubectl delete
+    --cascade=orphan` removed.
     """
     patching = {"apiGroups": ["policy"], "resources": [OWNERS.plural, f"{OWNERS.plural}/status"], "verbs": ["patch"]}
     api = await core.api_client(kubeconfig=await core.account(*OLD_RULES, patching))

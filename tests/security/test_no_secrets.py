@@ -232,8 +232,8 @@ async def test_callback_errors_are_logged_without_secret_values(resource: Resour
 
 
 async def test_leak_detector_finds_a_non_sensitive_value():
-    """When a resource is not marked as sensitive, its invalid value should appear in the output, which proves that
-    these tests can detect a leak.
+    """When `scan` finds an invalid value in an ordinary custom resource instead of a Secret, its logs or report should
+    show the value. This is a positive control for the leak detector that this file uses.
     """
     plain = Resource("example.test", "v1", "tokens", kind="Token")
     outlet = Outlet()

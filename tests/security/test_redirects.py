@@ -179,7 +179,9 @@ async def test_redirected_eviction_discovery_is_not_followed(client: str, ours: 
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("method", ["POST", "PATCH"])
 async def test_redirected_write_is_not_followed(client: str, method: str, ours: FakeApiServer, theirs: Stranger):
-    """When a POST or PATCH is redirected, it should send neither its body nor its headers to the target."""
+    """When the API server redirects a POST or PATCH, the library should raise an error and send nothing to the
+    redirect's destination.
+    """
     ours.faults.add(match(), redirect(307, theirs.url))
     async with loaded(client, ours.url) as api:
         with pytest.raises(Exception, match="redirected to"):
@@ -230,9 +232,11 @@ async def test_client_certificate_is_not_presented_to_the_target(
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-async def test_target_records_a_followed_redirect(client: str, ours: FakeApiServer, authority: Authority):
-    """When a request bypasses the library and follows a redirect, the test server that it reaches should record the
-    credentials. This proves that the other tests in this file can detect a leak.
+async def test_plain_client_leaks_credentials_when_it_follows_a_redirect(
+    client: str, ours: FakeApiServer, authority: Authority
+):
+    """When a direct `ApiClient.call_api` request follows a redirect, the destination server should record the client's
+    certificate and API key. This proves that the other tests in this file can detect a leak.
     """
     async with certified(client, ours, authority) as (theirs, _, api):
         await ask_list(api)  # from here on the session asks before it follows
@@ -301,8 +305,9 @@ class PassingMore(Passing):
 
 
 async def test_wrapped_client_rejects_a_redirected_response(ours: FakeApiServer, theirs: Stranger):
-    """When the API client is inside a user's wrapper object, a redirected LIST or eviction should fail. If the wrapper
-    exposes `rest_client`, the redirect's target should also receive no request.
+    """When a user passes their own wrapper around an `ApiClient`, a redirected LIST or eviction should still fail. The
+    library needs the client's `rest_client` attribute to disable redirects, so if the wrapper hides it, the redirect is
+    followed and only the response is rejected.
     """
     ours.faults.add(match(), redirect(302, theirs.url), times=None)
     pod = PodRef(name="a", namespace="default", uid="u")
@@ -346,7 +351,9 @@ async def test_redirect_error_names_only_the_origin(location: str, shown: str, o
 
 
 async def test_no_connection_is_left_behind(ours: FakeApiServer):
-    """When a redirect with a large body is rejected, it should close the connection."""
+    """When the API server responds to a LIST with a redirect that has a large body, the library should raise ApiError
+    and close the connection.
+    """
     page = faults.Answer(302, b"x" * 10_000_000, headers={"Location": "/login"})
     ours.faults.add(match("list"), page, times=3)
     async with loaded("kubernetes_asyncio", ours.url) as api:

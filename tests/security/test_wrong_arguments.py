@@ -23,8 +23,8 @@ CALLS = {
 
 @pytest.mark.parametrize("argument", CALLS)
 async def test_a_misplaced_secret_is_named_only_by_its_type(argument: str) -> None:
-    """When a Secret is passed to a function by mistake, the error should name the argument's Python type, such as dict,
-    and not show the Secret's data.
+    """When a whole Secret is passed in place of another argument, such as the name in `lister.get`, the error should
+    show the argument's Python type and not the Secret's data.
     """
     async with FakeApiServer([SECRETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         secrets = factory.informer(SECRETS)

@@ -45,8 +45,9 @@ async def test_start_times_out_if_the_operator_never_runs_its_manager(
 
 
 async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When tests run inside a pod, so that the leader election Lease defaults to that pod's namespace,
-    `FakeApiServer.role` and `FakeDeployment.take_lease` should still find the Lease.
+    """When tests run inside a pod, the test helpers should find the operator's leader election Lease in that pod's
+    namespace. `FakeApiServer.role` should generate an RBAC rule for Leases, and `FakeDeployment.take_lease` should make
+    the operator lose its leadership.
     """
     file = tmp_path / "namespace"
     file.write_text("ci")

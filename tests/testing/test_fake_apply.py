@@ -38,7 +38,9 @@ async def test_omitted_field_is_removed_unless_shared(http: Http):
 
 
 async def test_emptied_spec_is_rejected(http: Http):
-    """When an apply keeps `spec` but removes all its fields, it should be rejected, because `spec` becomes null."""
+    """When a server-side apply removes every field from a custom resource's `spec`, the fake API server should return
+    422. A real server turns the emptied map into null, and the schema requires `spec` to be an object.
+    """
     await apply(http, widget("a", size=1, inner={"x": 1}))
     assert (await apply(http, widget("a", inner={})))[1]["spec"] == {"inner": None}
     status, refused = await apply(http, widget("a"))
@@ -46,7 +48,9 @@ async def test_emptied_spec_is_rejected(http: Http):
 
 
 async def test_conflict_is_rejected_unless_forced(server: FakeApiServer, http: Http):
-    """When an apply changes another manager's field, it should get a 409 that names both, unless it is forced."""
+    """When a server-side apply changes a field that another manager owns, the fake API server should return a 409 that
+    names the field and that manager. With `force=true`, the apply should succeed.
+    """
     await apply(http, widget("a", replicas=1, image="x"))
     await http("PATCH", f"{PATH}/a", {"spec": {"replicas": 5}}, kind=MERGE, fieldManager="kubectl-scale")
     status, refused = await apply(http, widget("a", replicas=1, image="y"))
@@ -135,8 +139,10 @@ async def test_lists_of_built_in_kinds_are_merged_by_key(http: Http):
     assert [one["name"] for one in left["spec"]["containers"]] == ["web", "proxy"]
 
 
-async def test_lists_of_custom_resources_are_atomic(http: Http):
-    """When a list of a custom resource is applied, it should replace the whole list."""
+async def test_array_fields_of_custom_resources_are_atomic(http: Http):
+    """When a server-side apply sets an array field of a custom resource, such as `spec.ports`, the fake API server
+    should replace the whole array.
+    """
     await apply(http, widget("a", ports=[{"name": "a"}, {"name": "b"}]))
     assert (await apply(http, widget("a", ports=[{"name": "c"}])))[1]["spec"] == {"ports": [{"name": "c"}]}
     _, forced = await apply(http, widget("a", ports=[{"name": "d"}]), manager="other", force="true")
@@ -165,7 +171,9 @@ async def test_apply_accepts_yaml(http: Http):
 async def test_invalid_apply_is_rejected(
     server: FakeApiServer, http: Http, body: object, query: dict, status: int, message: str
 ):
-    """When an apply request is invalid, it should get a real server's error and store nothing."""
+    """When a server-side apply is invalid, for example because it has no `fieldManager`, the fake API server should
+    return the same error as a real server and store nothing.
+    """
     got, answer = await apply(http, body, **query)
     assert got == status
     assert message in answer["message"]
@@ -192,7 +200,9 @@ async def apply_containers(http: Http, names: str, manager: str = "operator") ->
     ],
 )
 async def test_list_items_get_the_applied_order(http: Http, live: str, applied: str, merged: str):
-    """When an apply inserts or reorders list items, it should give the order observed on Kubernetes 1.34."""
+    """When a server-side apply inserts or reorders containers, the fake API server should order them as Kubernetes 1.34
+    does. For example, applying [b, a] over another manager's [a, x, b] gives [x, b, a].
+    """
     await apply_containers(http, live, manager="other")
     assert await apply_containers(http, applied) == merged
 
@@ -217,7 +227,9 @@ async def test_status_in_an_apply_of_the_main_resource_is_ignored(http: Http, fo
 
 
 async def test_list_in_nested_metadata_is_replaced(http: Http):
-    """When an apply shortens a list in the metadata of a custom resource's template, it should store the new list."""
+    """When a server-side apply shortens `spec.template.metadata.finalizers` in a custom resource, the fake API server
+    should store the shorter list.
+    """
     for finalizers in (["a", "b"], ["a"]):
         template = {"metadata": {"finalizers": finalizers}}
         assert (await apply(http, widget("a", template=template)))[1]["spec"] == {"template": template}

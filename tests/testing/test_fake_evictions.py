@@ -57,7 +57,9 @@ CASES: dict[str, tuple[list[dict[str, Any]], dict[str, Any], int]] = {
 async def test_eviction_is_checked_against_pdbs(
     server: FakeApiServer, http: Http, evictions: FakeEvictions, budgets: list[Any], status: Any, code: int
 ) -> None:
-    """When a pod is evicted, the response should depend on its PDBs and its status as on a real server."""
+    """When the fake API server receives an eviction, it should enforce PDBs as a real server does. For example, if a
+    PDB allows no disruption, the response is 429 for a running pod, but 201 for a pending pod.
+    """
     for one in budgets:
         server.create(BUDGETS, one)
     add_pod(server, **status)
@@ -115,8 +117,8 @@ async def test_pdb_is_checked_before_the_uid(server: FakeApiServer, http: Http, 
 async def test_failures_unrelated_to_pdbs_have_their_own_responses(
     server: FakeApiServer, http: Http, evictions: FakeEvictions
 ) -> None:
-    """When the pod is missing, a webhook denies the eviction, the namespace is terminating, the server is overloaded or
-    the body is invalid, each case should get its own error.
+    """When an eviction fails for a reason other than a PDB, the fake API server should return the error for that
+    reason. Examples are 404 for a missing pod, 403 for a terminating namespace and 400 for an invalid body.
     """
     assert (await http("POST", PATH, EVICTION))[0] == 404
     add_pod(server)
@@ -164,7 +166,9 @@ def test_eviction_api_follows_the_pdb_api_version(resource: Any, version: str, r
 
 
 async def test_eviction_needs_no_api_version(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
-    """When the body has only metadata, as `V1Eviction(metadata=...)` sends it, it should evict the pod."""
+    """When an eviction request has no `apiVersion` or `kind`, as with `V1Eviction(metadata=...)`, the fake API server
+    should still evict the pod.
+    """
     add_pod(server)
     assert (await http("POST", PATH, {"metadata": {"name": "web-0"}}))[0] == 201
     assert evictions.evicted == ["default/web-0"]

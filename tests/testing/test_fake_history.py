@@ -99,8 +99,8 @@ def without_null(value):
 
 @given(JSON, JSON)
 def test_merge_patch_is_idempotent(target, patch):
-    """When a merge patch is applied a second time, it should change nothing. Without a target, the result should be the
-    patch without its nulls.
+    """When `merge_patch` applies the same JSON merge patch a second time, it should change nothing. Applying a patch to
+    `None` should return the patch without its null fields.
     """
     once = merge_patch(target, patch)
     assert merge_patch(once, patch) == once

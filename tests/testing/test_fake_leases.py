@@ -59,7 +59,9 @@ async def test_times_need_microseconds(http: Http, time: object):
 
 
 async def test_times_come_back_in_utc(http: Http):
-    """When a timestamp has a time zone offset, it should be returned in UTC."""
+    """When a Lease is created with a time zone offset in `renewTime`, the fake API server should return that time in
+    UTC.
+    """
     _, made = await http("POST", PATH, lease(renewTime="2026-01-01T02:00:00.000000+02:00"))
     assert made["spec"]["renewTime"] == "2026-01-01T00:00:00.000000Z"
 

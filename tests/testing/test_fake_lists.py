@@ -30,7 +30,9 @@ async def test_list_has_the_servers_shape(server: FakeApiServer, http: Http):
 
 
 async def test_items_of_built_in_kinds_carry_no_type(server: FakeApiServer, http: Http):
-    """When a built-in kind is listed, its items should omit kind and apiVersion, unless `typed_items` is set."""
+    """When a client lists a built-in kind such as Pod, the fake API server should omit `kind` and `apiVersion` from the
+    items, unless the resource was registered with `add_resource(typed_items=True)`.
+    """
     server.create(PODS, {"metadata": {"name": "a"}})
     _, body = await http("GET", "/api/v1/pods")
     assert list(body) == ["kind", "apiVersion", "metadata", "items"]
@@ -62,7 +64,7 @@ async def test_metadata_only_requests_omit_other_fields(server: FakeApiServer, h
 
 
 async def test_fields_of_custom_resources_are_sorted(server: FakeApiServer, http: Http):
-    """When a custom resource is returned, its fields should be in alphabetical order."""
+    """When a client lists custom resources, the fake API server should return the JSON fields in alphabetical order."""
     server.create(WIDGETS, widget("a", b=[{"d": 1, "c": 2}], a="x") | {"zeta": 1, "alpha": 1.0})
     async with http.session.get(PATH) as answer:
         text = await answer.text()
@@ -108,7 +110,9 @@ async def test_json_is_indented_for_curl_or_on_request(
 
 
 async def test_namespace_limits_a_list(server: FakeApiServer, http: Http):
-    """When a LIST names a namespace, it should return only its objects, or 404 for a cluster-scoped resource."""
+    """When a LIST names a namespace, the fake API server should return only the objects in that namespace. If the
+    resource is cluster-scoped, the server should return 404.
+    """
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b", namespace="team-b"))
     server.create(CLUSTERS, {"metadata": {"name": "c"}})
@@ -162,7 +166,9 @@ async def test_pages_come_from_one_snapshot(server: FakeApiServer, http: Http):
 
 
 async def test_expired_continue_token_gets_410_and_a_new_token(server: FakeApiServer, http: Http):
-    """When a continue token has expired, it should get a 410 with a token that continues from the latest state."""
+    """When a LIST has an expired continue token, the fake API server should return 410 with a new token, which lists
+    the remaining objects at the latest resourceVersion.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     _, one = await http("GET", PATH, limit="1")
@@ -333,7 +339,9 @@ async def test_unknown_resource_gets_404(server: FakeApiServer, http: Http):
 
 
 async def test_core_group_is_served_under_api(server: FakeApiServer, http: Http):
-    """When a resource is in the core group, it should be found under /api."""
+    """When a client gets an object of the core API group, such as a pod, the fake API server should serve it under
+    `/api/v1`.
+    """
     server.create(PODS, {"metadata": {"name": "p"}})
     status, body = await http("GET", "/api/v1/namespaces/default/pods/p")
     assert (status, body["kind"], body["apiVersion"]) == (200, "Pod", "v1")

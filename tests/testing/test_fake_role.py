@@ -44,8 +44,8 @@ async def test_role_grants_exactly_the_requested_verbs(server: FakeApiServer, ht
 
 
 async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer, http: Http):
-    """When an apply creates an object, `FakeApiServer.role` should grant `create` and `patch`, and otherwise only
-    `patch`.
+    """When `FakeApiServer.role` generates RBAC rules from the requests received so far, it should include `patch` for
+    any server-side apply, and `create` only if an apply created an object.
     """
     server.create(WIDGETS, widget("b"))
     kind = "application/apply-patch+yaml"
@@ -68,8 +68,8 @@ async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiSer
 
 
 async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServer, http: Http):
-    """When `FakeApiServer.role` generates RBAC rules for one namespace, it should return a Role. If a recorded request
-    was outside that namespace, it should raise an error that names the request.
+    """When `FakeApiServer.role` generates a namespaced Role from the requests received so far and one request was
+    cluster-wide, it should raise a ValueError that names that request.
     """
     assert yaml.safe_load(server.role("x", namespace="team-a"))["rules"] == []
     await http("GET", PATH)
@@ -81,8 +81,9 @@ async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServ
 
 
 async def test_namespaced_role_covers_the_lease_of_a_deployment():
-    """When `FakeApiServer.role` generates a namespaced Role for an operator run by `FakeDeployment`, the Role should
-    cover leader election. If the operator also watches Leases in another namespace, the call should raise ValueError.
+    """When `FakeApiServer.role` generates a namespaced Role from an operator's requests, the Role should include the
+    Lease permissions for leader election. If the operator also watches Leases in another namespace, the call should
+    raise ValueError, because the Role cannot grant that.
     """
 
     async def operate(manager):

@@ -25,7 +25,9 @@ PATH = "/apis/example.test/v1/widgets"
 
 
 async def test_requests_are_recorded(server: FakeApiServer, http: Http):
-    """When requests arrive, each should be recorded with its target, its time and the status of its response."""
+    """When the fake API server receives a request, it should record the verb, resource, object name, time and response
+    status in `server.requests`.
+    """
     await asyncio.sleep(5)
     await http("GET", "/apis/example.test/v1/namespaces/team-a/widgets/a%20b", x="1")
     await http("POST", "/api/v1/namespaces/ns/pods/p/eviction", {"a": 1})
@@ -97,7 +99,9 @@ async def test_unknown_token_gets_401(server: FakeApiServer, http: Http):
 
 
 async def test_forbidden_verb_gets_403_until_allowed(server: FakeApiServer, http: Http):
-    """When a verb is forbidden, its requests should get RBAC's 403 until `allow` is called."""
+    """When a test forbids a verb with `FakeApiServer.forbid`, the server should reject requests for that verb with an
+    RBAC 403 until the test calls `FakeApiServer.allow`.
+    """
     server.forbid(WIDGETS, "list", "watch")
     status, body = await http("GET", PATH)
     assert (status, body["reason"], body["details"]) == (403, "Forbidden", {"group": "example.test", "kind": "widgets"})
@@ -167,7 +171,9 @@ async def test_subresource_handler_serves_post_requests(server: FakeApiServer, h
 
 
 async def test_removed_resource_gets_404_until_added_again(server: FakeApiServer, http: Http):
-    """When a resource is removed, its objects should be deleted, its watches end, and requests get 404."""
+    """When a test removes a resource type from the fake API server, the server should delete the objects of that type,
+    end their watches, and return 404 for later requests.
+    """
     uid = server.create(WIDGETS, widget("a"))["metadata"]["uid"]
     async with http.watch(resourceVersion=server.resource_version) as answer:
         server.remove_resource(WIDGETS)
@@ -215,7 +221,7 @@ async def test_restart_keeps_the_port_and_the_objects(server: FakeApiServer, htt
 
 
 async def test_two_servers_are_independent():
-    """When two servers run, each should have its own port and objects."""
+    """When two fake API servers run at the same time, each should have its own port and objects."""
     async with FakeApiServer([WIDGETS]) as one, FakeApiServer([WIDGETS]) as two:
         one.create(WIDGETS, widget("a"))
         assert one.url != two.url
@@ -256,14 +262,18 @@ async def test_wait_until_timeout_lists_the_last_requests(server: FakeApiServer,
 
 
 async def test_date_header_follows_virtual_time(server: FakeApiServer, http: Http):
-    """When virtual time passes, the Date header should move with it."""
+    """When an hour passes on the test event loop's simulated clock, the Date header in the fake API server's responses
+    should advance by an hour.
+    """
     await asyncio.sleep(3600)
     async with http.session.get(PATH) as answer:
         assert answer.headers["Date"] == "Thu, 01 Jan 2026 01:00:00 GMT"
 
 
 async def test_kubeconfig_has_the_url_and_the_token(server: FakeApiServer, tmp_path: Path):
-    """When a kubeconfig is written, kubernetes-asyncio should find server and token in it."""
+    """When `FakeApiServer.kubeconfig` writes a kubeconfig with a bearer token, kubernetes-asyncio should be able to
+    load that file and authenticate to the fake server.
+    """
     from kubernetes_asyncio import client, config
 
     server.tokens = {"t1"}
@@ -276,8 +286,8 @@ async def test_kubeconfig_has_the_url_and_the_token(server: FakeApiServer, tmp_p
 
 @pytest.mark.real_time
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
-async def test_kubectl_works(server: FakeApiServer, tmp_path: Path):
-    """When kubectl is pointed at the server, get, patch and delete should work."""
+async def test_kubectl_can_get_patch_and_delete_objects(server: FakeApiServer, tmp_path: Path):
+    """When kubectl connects to the fake API server, it should be able to get, patch and delete custom resources."""
     server.create(WIDGETS, widget("a", n=1))
     server.put_raw(WIDGETS, "b", json.dumps(widget("b", n="bad")).encode(), namespace="team-a")
     config = server.kubeconfig(tmp_path / "config")
@@ -317,7 +327,9 @@ async def test_missing_kind_is_guessed_from_the_plural(http: Http, server: FakeA
 async def test_client_ignores_the_proxy_of_the_environment(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `http_proxy` is set, the client from `api_client` should still connect directly."""
+    """When the environment variable `http_proxy` is set, a client created by `FakeApiServer.api_client` should still
+    connect directly to the fake server.
+    """
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     async with server.api_client() as client:
         assert await CoreV1Api(client).list_pod_for_all_namespaces()
@@ -326,7 +338,9 @@ async def test_client_ignores_the_proxy_of_the_environment(
 async def test_client_does_not_load_system_ca_certificates(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a client connects, it should not load the system's CA certificates, because that is slow."""
+    """When a client created by `FakeApiServer.api_client` connects to the fake server, it should not load the system's
+    CA certificates, because that is slow.
+    """
 
     def read(context: ssl.SSLContext, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> None:
         raise AssertionError("the certificates of the machine were read")
@@ -347,7 +361,9 @@ async def test_api_client_raises_before_the_first_start() -> None:
 
 
 def test_server_restarts_on_a_loop_without_remove_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the event loop has no `remove_reader`, like the default loop of Windows, the server should still restart."""
+    """When the event loop does not support `remove_reader`, like the default loop on Windows, a test should still be
+    able to stop the fake API server and start it again.
+    """
 
     def unsupported(_fd: int) -> None:
         raise NotImplementedError

@@ -39,8 +39,10 @@ async def test_scale_and_log_are_served_and_appear_in_the_role(server: FakeApiSe
     assert verbs == {"deployments/scale": ["patch"], "pods/log": ["get"]}
 
 
-async def test_a_custom_resource_has_a_scale_on_request(server: FakeApiServer, http: Http):
-    """When a custom resource is added, it should have the `scale` subresource only with `scale=True`."""
+async def test_scale_subresource_of_a_custom_resource_is_opt_in(server: FakeApiServer, http: Http):
+    """When a custom resource is registered with `FakeApiServer.add_resource(scale=True)`, the server should serve its
+    `scale` subresource. Without that option, a request for the subresource should get 404.
+    """
     pools = Resource("example.test", "v1", "pools", kind="Pool")
     server.add_resource(pools, scale=True)
     server.create(pools, widget("a"))

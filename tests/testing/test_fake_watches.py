@@ -130,7 +130,9 @@ async def test_compacted_version_gets_410(server: FakeApiServer, http: Http):
 
 
 async def test_version_from_before_a_reinstall_is_expired(server: FakeApiServer, http: Http):
-    """When a resource is removed and added again, a watch from an earlier version should get 410 Expired."""
+    """When a resource type is removed from the fake API server and added again, like a reinstalled CRD, a watch from an
+    earlier resourceVersion should get 410 Expired.
+    """
     version = server.create(WIDGETS, widget("a"))["metadata"]["resourceVersion"]
     server.remove_resource(WIDGETS)
     server.add_resource(WIDGETS)

@@ -75,7 +75,9 @@ async def test_generate_name_gives_unique_names(server: FakeApiServer, http: Htt
 async def test_invalid_create_is_rejected(
     server: FakeApiServer, http: Http, body: object, status: int, reason: str, message: str
 ):
-    """When an object cannot be created, the request should get a real server's error and store nothing."""
+    """When a create request is invalid, for example because of malformed JSON or a duplicate name, the fake API server
+    should return a real server's error and store nothing.
+    """
     server.create(WIDGETS, widget("a"))
     before = server.resource_version
     got, answer = await http("POST", PATH, body)
@@ -84,8 +86,10 @@ async def test_invalid_create_is_rejected(
     assert server.resource_version == before
 
 
-async def test_statuses_have_the_servers_shape(server: FakeApiServer, http: Http):
-    """When requests are rejected, each Status should equal that of a real server."""
+async def test_error_status_bodies_match_a_real_server(server: FakeApiServer, http: Http):
+    """When the fake API server rejects a request with NotFound, AlreadyExists or Conflict, it should return the same
+    Status body as a real server.
+    """
     server.create(WIDGETS, widget("a"))
     head = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure"}
     found = {"group": "example.test", "kind": "widgets"}
@@ -182,7 +186,9 @@ async def test_invalid_update_is_rejected(
 
 
 async def test_built_in_kinds_update_unconditionally(server: FakeApiServer, http: Http):
-    """When a built-in kind is put without a version, it should be accepted."""
+    """When a PUT updates an object of a built-in kind, such as a pod, without a resourceVersion, the fake API server
+    should accept the update.
+    """
     server.create(PODS, {"metadata": {"name": "p"}})
     status, body = await http("PUT", "/api/v1/namespaces/default/pods/p", {"metadata": {"name": "p"}, "spec": {"x": 1}})
     assert (status, body["spec"]) == (200, {"x": 1})
@@ -209,7 +215,9 @@ async def test_built_in_kinds_update_unconditionally(server: FakeApiServer, http
 async def test_patch_changes_only_the_named_fields(
     server: FakeApiServer, http: Http, kind: str, patch: object, spec: dict
 ):
-    """When a patch is sent, it should change what it says and nothing else."""
+    """When the fake API server receives a merge patch or a JSON Patch, it should change the `spec` fields that the
+    patch names and keep the others.
+    """
     server.create(WIDGETS, widget("a", a=1, b={"c": 1}, l=[1, 2]))
     status, body = await http("PATCH", f"{PATH}/a", patch, kind=kind)
     assert (status, body["spec"], body["metadata"]["generation"]) == (200, spec, 2)
@@ -266,7 +274,9 @@ async def test_status_changes_only_through_its_subresource(server: FakeApiServer
 
 
 async def test_status_is_an_ordinary_field_without_the_subresource(server: FakeApiServer, http: Http):
-    """When a resource has no status subresource, status should be a field like any other."""
+    """When a resource has no status subresource, the fake API server should store the `status` field of a create
+    request, and return 404 for `/status`.
+    """
     gadgets = Resource("example.test", "v1", "gadgets")
     server.add_resource(gadgets, status=False)
     body = {"apiVersion": "example.test/v1", "kind": "Gadget", "metadata": {"name": "g"}, "status": {"x": 1}}
@@ -469,7 +479,9 @@ async def test_propagation_policy_adds_the_garbage_collectors_finalizer(
 
 
 async def test_terminating_namespace_rejects_only_new_objects(server: FakeApiServer, http: Http):
-    """When a namespace is terminating, it should reject new objects, but allow changes to existing ones."""
+    """When a namespace is terminating, the fake API server should reject new objects in that namespace with 403, but
+    allow changes to existing objects.
+    """
     namespaces = Resource.parse("namespaces.v1")
     server.add_resource(namespaces)
     server.create(namespaces, {"metadata": {"name": "team-a", "finalizers": ["example.test/hold"]}})
@@ -535,8 +547,9 @@ async def test_direct_writes_accept_metadata_that_http_rejects(
     ],
 )
 def test_kind_and_scope_are_derived_from_the_resource_name(name: str, kind: str, namespace: str | None):
-    """When `FakeCluster` is given only a resource name such as `configmaps.v1`, it should use the built-in kind and
-    scope, or else derive the kind from the plural.
+    """When `FakeCluster` is given only the name of a built-in resource, such as `configmaps.v1`, it should know the
+    kind and whether the resource is namespaced. For a custom resource, it should derive the kind from the plural, such
+    as Policy from `policies`.
     """
     resource = Resource.parse(name)
     made = FakeCluster([resource]).create(resource, {"metadata": {"name": "a"}})
@@ -569,7 +582,9 @@ def test_malformed_secret_is_rejected(content: dict):
 
 
 async def test_delete_response_has_the_version_of_the_deletion(server: FakeApiServer, http: Http):
-    """When a pod is deleted, the response should have the resourceVersion of the deletion, except in a dry run."""
+    """When the fake API server deletes a pod, it should return the pod with the new resourceVersion of the deletion. A
+    dry run should return the old resourceVersion.
+    """
     before = server.create(PODS, {"metadata": {"name": "p", "namespace": "a"}})["metadata"]["resourceVersion"]
     path = PODS.path("a", "p")
     assert (await http("DELETE", f"{path}?dryRun=All"))[1]["metadata"]["resourceVersion"] == before
@@ -590,7 +605,9 @@ async def test_number_and_boolean_differ(http: Http, kind: str, old: object, new
 
 
 def test_deeply_nested_object_can_be_updated():
-    """When an object is nested 600 levels deep, an update should be stored, and a no-op should keep its version."""
+    """When an object's `spec` is nested 600 levels deep, `FakeCluster.update` should still detect a change to the
+    innermost value, and keep the resourceVersion if nothing changed.
+    """
     cluster = FakeCluster([WIDGETS])
     spec = json.loads('{"a":' * 600 + "1" + "}" * 600)
     created = cluster.create(WIDGETS, {"metadata": {"name": "a"}, "spec": spec})
@@ -609,7 +626,9 @@ def test_timestamps_are_in_utc(time: str):
 
 
 async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServer):
-    """When a write adds an empty `data` to an immutable ConfigMap, it should be a no-op, unlike for `binaryData`."""
+    """When a patch adds `data: {}` to an immutable ConfigMap, the fake API server should treat it as a no-op. Adding
+    `binaryData: {}` should be rejected, because a real server defaults only `data` to an empty map.
+    """
     server.add_resource(CONFIG_MAPS)
     made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True, "binaryData": {}})
     assert server.patch(CONFIG_MAPS, "a", {"data": {}}) == made
@@ -618,7 +637,9 @@ async def test_empty_map_does_not_change_an_immutable_object(server: FakeApiServ
 
 
 async def test_immutable_object_stored_with_empty_data_accepts_labels(server: FakeApiServer):
-    """When `put_raw` has stored an immutable ConfigMap with an empty `data`, it should accept new labels."""
+    """When an immutable ConfigMap is stored with a literal `data: {}`, the fake API server should accept a patch that
+    adds a label. Writes drop empty maps, and that must not count as a change to the immutable data.
+    """
     server.add_resource(CONFIG_MAPS)
     made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True})
     server.put_raw(CONFIG_MAPS, "a", lambda _: json.dumps(made | {"data": {}}).encode())

@@ -61,9 +61,9 @@ async def test_unlimited_rule_applies_until_removed(server: FakeApiServer, http:
         (match(when=lambda request: "continue" in request.query), False),
     ],
 )
-async def test_rule_applies_only_if_all_criteria_match(server: FakeApiServer, http: Http, rule, hit: bool):
-    """When a fault is added with `match(...)`, it should affect only requests that meet all the criteria, such as verb,
-    resource and namespace.
+async def test_fault_applies_only_if_all_criteria_match(server: FakeApiServer, http: Http, rule, hit: bool):
+    """When a test injects an error response into the fake API server with a `match(...)` filter, only requests that
+    meet every criterion, such as verb and namespace, should get the error.
     """
     server.faults.add(rule, faults.Answer(418, "x", content_type="text/plain"))
     status, _ = await http("GET", "/apis/example.test/v1/namespaces/team-a/widgets", limit="5")
@@ -136,7 +136,9 @@ async def test_stalled_body_stays_silent_until_the_client_leaves(server: FakeApi
 
 
 @pytest.mark.parametrize(("end", "error"), [(End.RESET, OSError), (End.DROP, aiohttp.ServerDisconnectedError)])
-async def test_no_answer_can_break_the_connection(server: FakeApiServer, http: Http, end: End, error: type[Exception]):
+async def test_reset_or_dropped_connection_raises_in_the_client(
+    server: FakeApiServer, http: Http, end: End, error: type[Exception]
+):
     """When `faults.NoAnswer` makes the fake server reset or drop the connection instead of responding, the client
     should get a connection error.
     """
@@ -158,8 +160,8 @@ async def test_no_answer_makes_the_client_time_out(server: FakeApiServer, http: 
 
 @pytest.mark.parametrize("then", list(End))
 async def test_cut_after_lines_sends_exactly_those_events(server: FakeApiServer, http: Http, then: End):
-    """When a watch has the fault `Cut(after_lines=2)`, exactly two events should arrive, and the connection should then
-    close, stall or break as the `then` argument says.
+    """When a test injects `faults.Cut(after_lines=2, then=...)` into a watch, the fake API server should send exactly
+    two events. It should then close, stall or break the connection, depending on `then`.
     """
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -240,16 +242,18 @@ async def test_drop_events_omits_only_matching_events(server: FakeApiServer, htt
 
 
 async def test_delay_postpones_the_normal_response(server: FakeApiServer, http: Http):
-    """When a request is delayed, it should get its normal response after the delay."""
+    """When a test injects `faults.Delay(30)` into a LIST, the fake API server should send its normal response after 30
+    s.
+    """
     server.faults.add(GET_LIST, faults.Delay(30))
     assert (await http("GET", PATH))[0] == 200
     assert loop_time() == 1030
 
 
 async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
-    """When one watch is given the faults `Delay`, `DropEvents` and `Cut`, they should nest like middleware, with `Cut`
-    innermost. Cutting after two events and dropping the first should therefore deliver only the second, after the
-    delay.
+    """When a test injects several faults into one watch, the fake API server should pass the events through the last
+    fault first. With "delay 5 s", "drop event a" and "close after two events", only b of the events a, b and c should
+    arrive, after 5 s.
     """
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -264,9 +268,9 @@ async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
     assert loop_time() == 1005
 
 
-async def test_any_function_is_a_fault(server: FakeApiServer, http: Http):
-    """When a plain async function is passed to `server.faults.add`, it should work like middleware: inspect the
-    request, and call `proceed` for the normal response.
+async def test_async_function_can_intercept_requests_like_middleware(server: FakeApiServer, http: Http):
+    """When a plain async function is passed to `server.faults.add`, the fake API server should call it like middleware,
+    with the request and a callback that sends the normal response.
     """
     seen = []
 

@@ -40,7 +40,8 @@ def test_threaded_server_adds_a_status_by_default(options, status):
     ],
 )
 def test_direct_create_keeps_its_status_and_accepts_a_malformed_spec(resource, content, status):
-    """When `server.create` is called on a server with `initial_status=True`, it should keep a status that the object
-    already has, and accept a malformed spec such as a string.
+    """When the fake API server gives new objects a default status (`initial_status=True`), `server.create` should keep
+    a status that the caller supplies. A pod's default status is computed from its spec, but a malformed spec should
+    still result in the phase Pending.
     """
     assert FakeApiServer([resource], initial_status=True).create(resource, NEW | content).get("status") == status

@@ -50,7 +50,7 @@ def source() -> FakeListerWatcher:
     return FakeListerWatcher(WIDGETS)
 
 
-def test_fake_implements_lister_watcher(source: FakeListerWatcher):
+def test_fake_lister_watcher_exposes_its_resource(source: FakeListerWatcher):
     """When `FakeListerWatcher` is used through the `ListerWatcher` interface, its `resource` attribute should be the
     resource that it was created for.
     """
@@ -100,7 +100,9 @@ async def test_future_version_raises_version_too_large(source: FakeListerWatcher
 
 
 async def test_watch_delivers_changes_until_its_timeout(source: FakeListerWatcher):
-    """When objects change, a watch should deliver every change after its version, and end at its timeout."""
+    """When a watch on `FakeListerWatcher` starts from a given resourceVersion, it should deliver every later change,
+    and end when its timeout expires.
+    """
     source.create("a", {"n": 1})
     version = source.cluster.resource_version
     source.update("a", {"n": 2})
@@ -220,9 +222,9 @@ async def test_compaction_expires_older_watches(source: FakeListerWatcher):
     assert caught.value.expired
 
 
-async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: FakeListerWatcher):
-    """When an object has no name, `FakeListerWatcher.list` should omit it and count it in `unidentifiable`. When the
-    test's `withhold` callback declares an object invalid, a `Withheld` placeholder should be delivered in its place.
+async def test_list_skips_nameless_objects_and_has_placeholders_for_invalid_ones(source: FakeListerWatcher):
+    """When a test declares an object invalid, `FakeListerWatcher` should return a placeholder instead of that object in
+    lists and watches. An object without a name should be left out of the list and only counted.
     """
     source.create("a")
     source.create("b")
@@ -248,7 +250,9 @@ async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: F
 
 
 async def test_cluster_scoped_keys_are_plain_names():
-    """When a resource is cluster-scoped, the key of each object should be `name` instead of `namespace/name`."""
+    """When `FakeListerWatcher` lists a cluster-scoped resource, it should give each object the cache key `name` instead
+    of `namespace/name`.
+    """
     source = FakeListerWatcher(CLUSTERS)
     source.create("a")
     source.update("a", {"n": 2})
@@ -345,7 +349,7 @@ async def test_periodic_bookmark_skips_no_change():
 
 
 async def test_empty_namespace_means_all_namespaces():
-    """When the namespace is an empty string, it should serve the objects of every namespace."""
+    """When `FakeListerWatcher` is created with `namespace=""`, it should list the objects of every namespace."""
     source = FakeListerWatcher(WIDGETS, namespace="")
     source.create("a")
     source.create("b", namespace="shop")

@@ -40,6 +40,6 @@ def test_every_public_name_exists_and_is_documented(name: str):
 
 
 def test_unknown_name_raises_attribute_error():
-    """When a name does not exist in the package, accessing it should raise AttributeError."""
+    """When code accesses a name that `informer.testing` does not define, the package should raise AttributeError."""
     with pytest.raises(AttributeError, match="nope"):
         informer.testing.nope  # noqa: B018  # the access is what is tested

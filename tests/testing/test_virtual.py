@@ -27,7 +27,9 @@ def loop_time() -> float:
 
 
 async def test_sleep_is_virtual():
-    """When a task sleeps ten days, it should wake at exactly that virtual time without waiting."""
+    """When a task sleeps for ten days on `VirtualTimeLoop`, the loop should advance its simulated clock by exactly ten
+    days instead of waiting in real time.
+    """
     assert loop_time() == START
     began = time.monotonic()
     await asyncio.sleep(864_000)
@@ -76,19 +78,25 @@ async def test_wall_clock_moves_with_the_loop():
 
 
 def test_now_returns_real_time_outside_a_loop():
-    """When there is no loop, now() should be the real time with a time zone."""
+    """When `informer.testing.virtual.now()` is called with no asyncio event loop running, it should return the real
+    time as a timezone-aware datetime.
+    """
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
 
 
 @pytest.mark.real_time
 async def test_marked_tests_run_on_an_ordinary_loop():
-    """When a test is marked real_time, it should not get the virtual loop."""
+    """When a test has `@pytest.mark.real_time`, it should run on an ordinary event loop with the real clock. By
+    default, async tests here run with a simulated clock.
+    """
     assert not isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
 
 
 async def test_sockets_work_across_virtual_time():
-    """When server and client share the loop, every byte should arrive at the virtual moment it was sent."""
+    """When a TCP server and its client both run on `VirtualTimeLoop`, the loop should not advance its simulated clock
+    while data is in transit between them.
+    """
     arrivals: list[tuple[bytes, float]] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -146,7 +154,7 @@ async def test_time_stands_still_for_a_cancelled_waiter_until_the_thread_is_done
     assert finished.is_set()
 
 
-async def test_time_may_pass_a_blocked_thread_on_request():
+async def test_clock_advances_despite_a_blocked_thread_if_wait_for_threads_is_off():
     """When `loop.wait_for_threads` is False, virtual time should advance even while an `asyncio.to_thread` call is
     blocked.
     """
@@ -163,7 +171,9 @@ async def test_time_may_pass_a_blocked_thread_on_request():
 
 
 async def test_hold_keeps_time_still():
-    """When a task waits inside `loop.hold()`, the clock should not advance."""
+    """When a task waits for a thread inside a `VirtualTimeLoop.hold()` block, the loop should freeze its simulated
+    clock instead of jumping ahead to the task's timeout.
+    """
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
     told = asyncio.Event()
@@ -175,7 +185,9 @@ async def test_hold_keeps_time_still():
 
 
 def test_deadlock_names_the_waiting_tasks():
-    """When nothing can wake any task, the loop should raise a DeadlockError with the tasks' names and locations."""
+    """When all tasks are waiting and nothing can wake them, the test event loop `VirtualTimeLoop` should raise a
+    DeadlockError with the tasks' names and source locations.
+    """
 
     async def main() -> None:
         async with asyncio.TaskGroup() as group:
@@ -204,8 +216,9 @@ def test_deadlock_is_seen_with_an_idle_server():
 
 
 def test_hung_executor_job_raises_deadlock_error():
-    """When an `asyncio.to_thread` call blocks for longer than `job_limit`, `VirtualTimeLoop` should raise a
-    DeadlockError that mentions the `wait_for_threads` option.
+    """When an `asyncio.to_thread` call hangs, the test event loop `VirtualTimeLoop` should raise DeadlockError after a
+    configurable real-time limit. The error should mention `wait_for_threads`, the option that pauses the loop's
+    simulated clock during such calls.
     """
     release = threading.Event()
 
@@ -218,8 +231,10 @@ def test_hung_executor_job_raises_deadlock_error():
         release.set()
 
 
-def test_run_cleans_up():
-    """When the coroutine ends, run() should cancel other tasks, close generators and join threads."""
+def test_run_cleans_up_tasks_generators_and_threads():
+    """When a coroutine passed to `informer.testing.virtual.run` returns, `run` should cancel the remaining tasks, close
+    async generators and join executor threads, as `asyncio.run` does.
+    """
     seen: list[str] = []
 
     async def forever() -> None:
@@ -251,7 +266,9 @@ def test_run_cleans_up():
 
 
 def test_run_raises_what_the_coroutine_raised():
-    """When the coroutine raises, run() should raise just that."""
+    """When a coroutine passed to `informer.testing.virtual.run` raises an exception, `run` should propagate that
+    exception to its caller.
+    """
 
     async def main() -> None:
         raise LookupError("x")
@@ -295,7 +312,9 @@ def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str],
 
 
 async def test_timers_still_fire_after_years():
-    """When the clock is so large that adding a nanosecond does not change it, a due timer should still fire."""
+    """When the simulated clock of `VirtualTimeLoop` has advanced by ten years, timers should still fire on time. By
+    then, adding a nanosecond to `loop.time()` is lost to floating-point rounding.
+    """
     decade = 3650 * 86_400
     await asyncio.sleep(decade)
     await asyncio.sleep(0.5)

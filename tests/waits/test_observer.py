@@ -83,8 +83,8 @@ async def test_unresponsive_server_fails_ten_seconds_after_the_timeout() -> None
 
 
 async def test_timeout_shorter_than_a_list_still_checks_once() -> None:
-    """When `wait_for` has a timeout of 10 ms and a LIST takes 2 s, it should still check the Job once, and return it if
-    it is complete.
+    """When `wait_for` is called on an already completed Job with a timeout of 10 ms, it should return the Job even
+    though a LIST takes 2 s.
     """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), faults.Delay(2), times=None)
@@ -151,8 +151,9 @@ async def test_final_list_honors_retry_after(responses, seconds) -> None:
     ],
 )
 async def test_final_list_fails_when_no_retry_can_succeed_in_time(response, lists) -> None:
-    """When the last LIST, which `wait_for_deletion` sends at its timeout, keeps failing, it should raise SyncError as
-    soon as no retry can succeed within ten seconds, for example after a 403 or `Retry-After: 60`.
+    """When every LIST fails, `wait_for_deletion(timeout=0)` should raise SyncError within the ten seconds that it
+    allows for checking the object once. If a retry cannot succeed in that time, as after a 403 or `Retry-After: 60`,
+    the call should fail immediately.
     """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), response, times=None)
@@ -184,7 +185,9 @@ async def test_slow_condition_skips_to_the_current_state_at_the_timeout() -> Non
 
 
 async def test_forbidden_or_unknown_resource_fails_within_seconds() -> None:
-    """When the list is forbidden or the resource is unknown, it should fail within seconds and name the cause."""
+    """When `wait_for` lacks the RBAC permission to list or is given an unknown resource type, it should fail within
+    seconds with a SyncError that names the cause.
+    """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS)
         began = now()
@@ -256,8 +259,9 @@ async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None
 @pytest.mark.parametrize("recreated", [False, True])
 @pytest.mark.parametrize("polling", [False, True])
 async def test_slow_condition_sees_the_state_of_a_deleted_object(recreated, polling) -> None:
-    """When a Job completes and is deleted while a slow condition function runs past the timeout, `wait_for` should
-    still return the completed Job.
+    """When a Job completes before the timeout of `wait_for`, the call should return the completed Job, even if the
+    caller's predicate is slow. Here the predicate finishes only after the timeout has expired and the Job has been
+    deleted.
     """
 
     async def slowly(obj):

@@ -75,8 +75,9 @@ async def test_polling_detects_creation_and_deletion() -> None:
 
 
 async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
-    """When a polling `wait_for` also loses its RBAC permission to list, it should report the 403 at its timeout. A call
-    without a timeout should start watching once list and watch are allowed.
+    """When `wait_for` polls because RBAC forbids watching, and listing then becomes forbidden too, the call should
+    report the 403 at its timeout. A call that is still waiting when both permissions are granted should switch to a
+    watch.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")

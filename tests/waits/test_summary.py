@@ -110,8 +110,9 @@ def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, bl
 
 @pytest.mark.parametrize(("partition", "updated", "named"), [(2, 2, True), (2, 3, False), (0, 2, False), (3, 2, False)])
 def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named) -> None:
-    """When a rollback may have left an outdated StatefulSet pod with an ordinal below `rollingUpdate.partition`, the
-    status summary should suggest lowering the partition.
+    """When `wait_for` times out on a rolled-back StatefulSet that still has an outdated pod, the error message should
+    suggest lowering `rollingUpdate.partition`. The suggestion should be omitted if the partition is 0 or covers every
+    pod.
     """
     spec = {"updateStrategy": {"rollingUpdate": {"partition": partition}}}
     status = {"replicas": 3, "updatedReplicas": updated, "currentRevision": "a", "updateRevision": "a"}
@@ -119,7 +120,9 @@ def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named)
 
 
 def test_summary_of_a_sensitive_resource_omits_the_status() -> None:
-    """When the awaited object is sensitive, such as a Secret, its one-line summary should quote no value from `status`."""
+    """When `wait_for` times out on a sensitive object such as a Secret, the error message should quote no value from
+    the object's `status`.
+    """
     assert "hunter2" not in summary(SECRETS, status={"phase": "hunter2"})
 
 
@@ -133,6 +136,8 @@ JSON = st.recursive(
 
 @given(JSON, JSON)
 def test_status_of_any_shape_does_not_raise(spec, status) -> None:
-    """When a custom resource has a status of any shape, neither the summary nor `has_condition` should fail."""
+    """When an object's `spec` and `status` contain arbitrary JSON, `summarize` should still produce a printable
+    description for a timeout message, and `has_condition` should still return True or False.
+    """
     assert summary(spec=spec, status=status).isprintable()
     assert conditions.has_condition("Ready")({"spec": spec, "status": status}) in {True, False}

@@ -59,7 +59,9 @@ async def test_failed_job_raises_a_picklable_wait_error() -> None:
 
 @pytest.mark.parametrize("seconds", [None, 600, 0])
 async def test_missing_object_raises_not_found(seconds) -> None:
-    """When the object does not exist, it should raise a WaitError that suggests `wait_for_creation=True`."""
+    """When `wait_for` is called for an object that does not exist, the call should raise a WaitError that suggests
+    `wait_for_creation=True`.
+    """
     async with serving_a_job() as (_, api):
         with pytest.raises(WaitError, match="wait_for_creation=True") as raised:
             await wait_for(api, JOBS, "typo", conditions.job_succeeded, namespace="shop", timeout=seconds)
@@ -100,8 +102,8 @@ async def test_deleted_job_raises_even_if_it_is_recreated(missed, recreated) -> 
 
 
 async def test_replacement_found_by_the_final_list_raises() -> None:
-    """When the watch misses that the awaited Job was deleted and recreated, `wait_for` should detect that with the last
-    LIST at its timeout, and raise WaitError.
+    """When `wait_for` is waiting for a Job and its watch misses that the Job was deleted and recreated, the call should
+    still report the replacement with a WaitError. It finds out by listing once more when its timeout expires.
     """
     async with serving_a_job() as (server, api):
         waiting = await begin(api, timeout=30)
@@ -149,7 +151,9 @@ async def test_non_positive_timeout_lists_once_without_watching(seconds) -> None
 
 
 async def test_recheck_period_reevaluates_the_condition_without_requests() -> None:
-    """When `recheck_period` is set, it should call the condition at that interval without additional requests."""
+    """When `wait_for` is given a `recheck_period`, it should call the user's predicate again at that interval, without
+    sending additional API requests.
+    """
     calls = []
 
     def cancelled(_):
@@ -198,7 +202,9 @@ async def test_model_decodes_the_object_or_raises_quarantined_error() -> None:
 
 
 async def test_malformed_object_is_not_reported_as_deleted() -> None:
-    """When the object is not valid JSON, it should raise QuarantinedError from `wait_for_deletion`."""
+    """When the API server returns an object as malformed JSON, `wait_for_deletion` should report the object as invalid
+    with a QuarantinedError, instead of treating it as deleted.
+    """
     async with serving_a_job() as (server, api):
         raw = b'{"metadata":{"name":"bad","namespace":"shop","uid":"1","resourceVersion":"1"},"spec":tru}'
         server.put_raw(JOBS, "bad", raw, namespace="shop")
@@ -246,8 +252,8 @@ async def test_unreadable_uid_is_not_mistaken_for_a_replacement(for_deletion, ra
 
 
 async def test_dict_as_model_raises_type_error() -> None:
-    """When `wait_for` gets `model=dict`, it should raise a TypeError that says to omit `model=`, and that a custom
-    `decode=` function is available only on informers.
+    """When `wait_for` is asked to decode objects into plain dicts with `model=dict`, it should raise a TypeError that
+    says to omit `model=`. That argument takes a class with declared fields, such as a dataclass.
     """
     async with serving_a_job() as (_, api):
         with pytest.raises(TypeError, match=r"decode= to an informer.*omit model="):
@@ -255,7 +261,9 @@ async def test_dict_as_model_raises_type_error() -> None:
 
 
 async def test_cancellation_leaks_no_watch_or_task() -> None:
-    """When the caller is cancelled, it should leave no watch and no task."""
+    """When a task is cancelled while it awaits `wait_for`, the call should leave no open watch connection and no
+    background task.
+    """
     async with serving_a_job() as (server, api):
         before = asyncio.all_tasks()
         waiting = await begin(api, timeout=None)
@@ -310,7 +318,9 @@ async def test_invalid_arguments_raise_at_once(wrong, error, text) -> None:
 
 
 async def test_wait_for_deletion_waits_for_finalizers_and_names_them() -> None:
-    """When an object has a finalizer, it should wait until the object is gone, and name the finalizer at a timeout."""
+    """When a finalizer keeps a deleted object in Terminating, `wait_for_deletion` should wait until the object is gone.
+    If the call times out first, the TimeoutError should name the finalizer.
+    """
     async with serving_a_job(finalizers=["example.test/hold"]) as (server, api):
         with pytest.raises(TimeoutError, match="still exists after 3 s: nobody has deleted it"):
             await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=3)

@@ -68,8 +68,8 @@ async def ask_borrowed(client):
     ],
 )
 async def test_headers_match_the_official_client(server, path, monkeypatch, settings, headers):
-    """When `Borrowed` sends an asyncio request with the settings of an official blocking ApiClient, it should send the
-    same credentials and headers as that client, and none from KUBECONFIG or `.netrc`.
+    """When the library sends its own request with the settings of an official `kubernetes` ApiClient, it should send
+    the same credentials and headers as that client, and none from KUBECONFIG or `.netrc`.
     """
     monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
     path.with_name(".netrc").write_text("default login a password b")
@@ -94,8 +94,9 @@ async def test_headers_match_the_official_client(server, path, monkeypatch, sett
     ],
 )
 async def test_impersonation_headers_match_the_official_client(server, headers):
-    """When an official ApiClient has both `Impersonate-User` and `impersonate-user`, or an enum or non-ASCII header
-    value, its asyncio adapter `Borrowed` should send the same values as the client itself.
+    """When the library reuses the settings of an official `kubernetes` ApiClient, it should send exactly the same
+    impersonation headers as that client. That includes unusual ones, such as two headers whose names differ only in
+    case.
     """
     client = official_client(server.url)
     client.default_headers |= headers
@@ -108,8 +109,8 @@ async def test_impersonation_headers_match_the_official_client(server, headers):
 
 @pytest.mark.parametrize("user", ["s3cret-ö", "s3cret-李", b"s3cret-\xf6"])
 async def test_non_utf8_header_fails_the_request(server, user):
-    """When an official ApiClient would not encode its `Impersonate-User` header as UTF-8, its asyncio adapter
-    `Borrowed` should fail the request rather than risk impersonating a different user.
+    """When the library reuses the settings of an official `kubernetes` ApiClient whose `Impersonate-User` header is not
+    UTF-8 encoded, it should fail the request rather than risk impersonating a different user.
     """
     client = official_client(server.url)
     client.set_default_header("Impersonate-User", user)
@@ -419,8 +420,8 @@ REFUSED = {
 
 @pytest.mark.parametrize("message", REFUSED)
 def test_unsupported_settings_are_rejected(message):
-    """When an official ApiClient has a setting that its asyncio adapter cannot reproduce, `Borrowed(client)` should
-    raise a ConfigError that contains no secret.
+    """When the library is given an official `kubernetes` ApiClient with a setting that it cannot apply to its own
+    requests, such as a SOCKS proxy, it should raise ConfigError without revealing any secret.
     """
     with pytest.raises(ConfigError, match=message) as caught:
         Borrowed(REFUSED[message]())
@@ -429,8 +430,9 @@ def test_unsupported_settings_are_rejected(message):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 async def test_client_used_for_pod_exec_is_accepted(server):
-    """When `kubernetes.stream` is using or has used an official ApiClient for a pod exec, the asyncio adapter
-    `Borrowed` should still accept that client, even if it is of a subclass that overrides `deserialize`.
+    """When the library is given an official `kubernetes` ApiClient during or after a pod exec, it should accept that
+    client. It normally rejects clients with patched request methods, but `kubernetes.stream` patches one for every
+    exec.
     """
     servers = []
     subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})

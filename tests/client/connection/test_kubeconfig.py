@@ -44,7 +44,9 @@ async def chosen(kubeconfig: str | Path | None = None, context: str | None = Non
 async def test_path_argument_overrides_the_environment_and_home(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """When several kubeconfigs exist, it should prefer the argument, then KUBECONFIG, then ~/.kube/config."""
+    """When several kubeconfigs exist, `informer.connect` should prefer a path passed to it, then KUBECONFIG, then
+    ~/.kube/config.
+    """
     write(tmp_path / ".kube/config", home={})
     assert (await chosen())[0] == "home"
     monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "one", variable={})))
@@ -55,8 +57,8 @@ async def test_path_argument_overrides_the_environment_and_home(
 
 
 async def test_first_definition_wins_when_files_are_merged(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When KUBECONFIG lists several files, it should use each entry's first definition, with paths relative to that
-    file.
+    """When several files in KUBECONFIG define the same cluster or user, `informer.connect` should use the first
+    definition. A relative `tokenFile` should be resolved against the directory of the kubeconfig that contains it.
     """
     write(tmp_path / "first", f"{NOWHERE}/first/", a={"token": "first"})
     write(
@@ -95,7 +97,9 @@ async def test_pod_falls_back_to_its_service_account(
 
 @pytest.mark.usefixtures("pod")
 async def test_unnamed_context_is_the_default(tmp_path: Path) -> None:
-    """When current-context is empty and a context has no name, it should use that context, as kubectl does."""
+    """When a kubeconfig has an empty current-context and a context with an empty name, `informer.connect` should use
+    that context, as kubectl does.
+    """
     async with connect(write(tmp_path / "config", **{"": {"token": "t"}})) as api:
         assert (api.context, api.configuration.api_key) == ("", {"BearerToken": "Bearer t"})
 
@@ -170,7 +174,9 @@ BROKEN_FILES = [
 @pytest.mark.usefixtures("pod")
 @pytest.mark.parametrize(("content", "message"), BROKEN_FILES, ids=range(len(BROKEN_FILES)))
 async def test_malformed_file_is_named_in_the_error(tmp_path: Path, content: str, message: str) -> None:
-    """When a kubeconfig is malformed, it should report the file and the cause without quoting the content."""
+    """When `informer.connect` reads a malformed kubeconfig, it should raise an error that names the file and the cause
+    without quoting the file's content.
+    """
     (tmp_path / "config").write_bytes(content.encode("latin-1"))
     text = str(await failure(tmp_path / "config"))
     assert message in text
@@ -286,7 +292,9 @@ async def test_no_proxy_is_interpreted_as_in_go(
 
 
 async def test_socks_proxy_is_rejected_only_if_it_applies(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When the environment sets a SOCKS proxy, it should fail and name the variable only if that proxy would be used."""
+    """When `https_proxy` names a SOCKS proxy, which is unsupported, `informer.connect` should raise an error only if
+    requests to the cluster would go through that proxy. The error should name the variable.
+    """
     monkeypatch.setenv("https_proxy", "socks5h://me:s3cret@localhost:1")
     await chosen(write(tmp_path / "config"))
     error = await failure(write(tmp_path / "config", "https://cluster.test"))

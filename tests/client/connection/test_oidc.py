@@ -154,7 +154,7 @@ async def test_tokens_are_stored_atomically(provider: Provider, path: Path) -> N
 
 
 @pytest.mark.parametrize("code", [errno.EBUSY, errno.ENOSPC])
-async def test_mount_point_is_written_in_place_but_a_full_disk_is_not(
+async def test_kubeconfig_is_written_in_place_after_ebusy_but_not_after_enospc(
     provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     """When the kubeconfig cannot be replaced atomically because it is a mount point (EBUSY), renewed OIDC tokens should
@@ -174,7 +174,9 @@ async def test_mount_point_is_written_in_place_but_a_full_disk_is_not(
 async def test_read_only_kubeconfig_keeps_tokens_in_memory(
     provider: Provider, path: Path, caplog: pytest.LogCaptureFixture, token: str | None
 ) -> None:
-    """When the kubeconfig is read-only, it should keep renewed tokens in memory for later clients and warn once."""
+    """When a client renews its OIDC tokens but the kubeconfig is read-only, the library should keep the new tokens in
+    memory for later clients and log one warning.
+    """
     write(path, provider.url, me=provider.user(**{"id-token": token})).chmod(0o400)
     content, provider.lifetime = path.read_bytes(), 5
     await use(path)
@@ -326,7 +328,9 @@ async def test_issuer_is_reached_through_the_environment_proxy(
 
 
 async def test_a_cancelled_login_leaves_no_token_in_the_traceback(provider: Provider, path: Path) -> None:
-    """When `connect` is cancelled while the issuer hangs, it should leave no secret in any frame's local variables."""
+    """When `connect()` is cancelled while waiting for a slow OIDC provider, no local variable in the traceback should
+    contain a secret such as the refresh token.
+    """
     provider.delay = 30
     with pytest.raises(TimeoutError) as caught:
         await asyncio.wait_for(asyncio.create_task(use(path)), 1)

@@ -53,8 +53,8 @@ async def test_sender_and_api_client_send_the_same_request(server, path, method,
 
 
 async def test_changed_token_file_is_reloaded(server, path):
-    """When a `tokenFile` changes, the lightweight client from `open_sender` should use the new token within a minute or
-    after a 401. So should its copy with a separate connection pool, as used for Lease renewals.
+    """When a kubeconfig's `tokenFile` changes, the library's built-in HTTP client should use the new token within a
+    minute or after a 401. The reload should also work in a copy of the client that has its own connection pool.
     """
     file = path.with_name("token")
     file.write_text("1\n")
@@ -128,8 +128,9 @@ async def test_many_watches_do_not_block_other_requests(path, kind):
 
 
 async def test_config_error_matches_connect_and_leaks_no_secret(path):
-    """When the kubeconfig's `tokenFile` is missing, `open_sender` should raise the same ConfigError as `connect`, and
-    no local variable in the traceback should contain the kubeconfig's password.
+    """When a kubeconfig's `tokenFile` is missing, opening the library's built-in HTTP client should raise the same
+    ConfigError as opening an ApiClient with `connect()`. No local variable in the traceback should contain the
+    kubeconfig's password.
     """
     write(path, me={"tokenFile": "missing", "password": "s3cret"})
     with pytest.raises(ConfigError) as expected:

@@ -65,7 +65,9 @@ async def test_informer_lists_watches_and_quarantines(server: FakeApiServer, api
 
 
 async def test_query_parameters_are_url_encoded(server: FakeApiServer, api: Any) -> None:
-    """When selectors and continue tokens contain reserved URL characters, it should deliver them to the server intact."""
+    """When a selector or continue token contains reserved URL characters, `ApiListerWatcher` should encode it so that
+    the API server receives the original value.
+    """
     server.tokens = {"t-1"}
     source = ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector=TRICKY, field_selector="metadata.name=a")
     server.faults.add(match(), faults.Answer(200, b'{"kind":"List","metadata":{"resourceVersion":"7"},"items":[]}'))
@@ -91,7 +93,9 @@ async def test_query_parameters_are_url_encoded(server: FakeApiServer, api: Any)
 
 
 async def test_expired_token_calls_on_unauthorized(server: FakeApiServer, api: Any) -> None:
-    """When the token has expired, it should raise the 401, call `on_unauthorized` and send the new token next time."""
+    """When a LIST gets a 401, `ApiListerWatcher` should call the user's `on_unauthorized` callback and raise the error.
+    The next LIST should use the token that the callback has set.
+    """
     server.tokens = {"t-2"}
 
     async def fetch() -> None:
@@ -123,7 +127,9 @@ async def test_refresh_hook_runs_before_every_request(server: FakeApiServer, api
 
 
 async def test_trailing_newline_is_stripped_from_the_token(client: str, server: FakeApiServer) -> None:
-    """When a token ends with a newline, as a `tokenFile` may, it should send the token without the newline."""
+    """When a bearer token ends with a newline, as it may when read from a file, requests should carry the token without
+    the newline.
+    """
     server.tokens = {"t-1"}
     async with open_client(client, server.url, token="t-1\r\n") as api:
         await ApiListerWatcher(api, WIDGETS).list(ListOptions())
@@ -165,7 +171,9 @@ async def test_a_watch_outlives_the_clients_own_limit(server: FakeApiServer, api
 
 
 async def test_partly_read_responses_leak_no_connection(server: FakeApiServer, api: Any) -> None:
-    """When a watch or an error response is only partly read, it should close the connection."""
+    """When `ApiListerWatcher` reads only part of a watch or of a large error response, it should close that connection
+    instead of leaking it.
+    """
     server.create(WIDGETS, {"metadata": {"name": "a"}})
     source = ApiListerWatcher(api, WIDGETS)
     async with source.watch(WatchOptions(resource_version="0", timeout=300)) as events:
@@ -178,7 +186,9 @@ async def test_partly_read_responses_leak_no_connection(server: FakeApiServer, a
 
 
 async def test_exhausted_client_retries_raise_the_429(client: str, server: FakeApiServer) -> None:
-    """When the official client exhausts its own retries, it should raise the server's 429 with its Retry-After."""
+    """When the Kubernetes client has retries enabled and every attempt at a LIST gets a 429, `ApiListerWatcher` should
+    raise an ApiError with that status and the server's Retry-After delay.
+    """
     answer = faults.status_answer(429, "TooManyRequests", "slow down", retry_after=1)
     server.faults.add(match("list"), answer, times=None)
     async with open_client(client, server.url, retries=2, client_go_retries=True) as api:
@@ -204,7 +214,9 @@ async def test_a_post_is_sent_once(client: str, server: FakeApiServer) -> None:
 
 
 async def test_blocking_client_is_rejected(client: str) -> None:
-    """When the official blocking client is passed, it should raise a TypeError that names the asyncio client."""
+    """When `InformerFactory` or `ApiListerWatcher` is given the official synchronous Kubernetes client, it should raise
+    a TypeError that recommends `kubernetes.aio`.
+    """
     api = open_blocking_client(client)
     for make in (lambda: ApiListerWatcher(api, WIDGETS), lambda: InformerFactory(api), lambda: find_api_client(api)):
         with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
@@ -255,7 +267,7 @@ async def test_unconfigured_client_is_rejected(client: str) -> None:
                 take(api)
 
 
-async def test_a_client_with_an_unreadable_ca_file_is_used_itself(
+async def test_original_client_is_returned_if_its_ca_file_cannot_be_reloaded(
     client: str, server: FakeApiServer, tmp_path: Path
 ) -> None:
     """When `with_own_connections` cannot copy a client into a separate connection pool because the client's CA file is

@@ -66,9 +66,9 @@ async def test_full_batch_is_read_before_the_delay_ends() -> None:
 
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
-async def test_the_time_for_a_batch_counts_as_delay() -> None:
-    """When the consumer of a busy watch takes time to process each batch of events, that time should count towards the
-    batching delay, so that no event waits more than 20 ms.
+async def test_processing_time_does_not_add_to_the_batching_delay() -> None:
+    """When a busy watch is read in batches to save CPU, each event should reach the consumer within 20 ms, including
+    the time spent processing earlier events.
     """
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 
@@ -76,9 +76,8 @@ async def test_the_time_for_a_batch_counts_as_delay() -> None:
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
-    """When a large LIST response arrives in small chunks, `Body.read()` should wake up once per batch of chunks instead
-    of once per chunk. The end of the response should be read at once, or within 20 ms if the response is smaller than
-    predicted.
+    """When a large LIST response arrives slowly in small chunks, the client should read several chunks at a time to
+    save CPU. This batching should delay the end of the response by at most 20 ms.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))

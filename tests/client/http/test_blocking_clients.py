@@ -84,8 +84,10 @@ def test_blocking_connection_is_rejected_with_alternatives():
         InformerFactory(connection)
 
 
-def test_unentered_connection_is_rejected():
-    """When the result of connect() is passed without `async with`, the error should say to enter it."""
+def test_connect_without_async_with_is_rejected():
+    """When a user writes `InformerFactory(connect())`, the factory should raise a TypeError that says to use
+    `connect()` in an `async with` statement.
+    """
     with pytest.raises(TypeError, match="enter it first: `async with informer"):
         InformerFactory(connect())
 
@@ -118,7 +120,7 @@ class OtherTransport(OldClient):
     ids=lambda client: type(client).__name__,
 )
 def test_client_that_may_return_an_awaitable_is_accepted(client):
-    """When a client may be asynchronous, such as an async adapter of the official blocking client or an AsyncMock,
+    """When a client only resembles the official blocking client, as an async adapter or an AsyncMock does,
     `find_api_client` should accept it instead of rejecting it as blocking.
     """
     assert find_api_client(client) is client

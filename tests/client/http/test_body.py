@@ -79,8 +79,8 @@ LINE = st.binary(max_size=12).map(lambda line: line.replace(b"\n", b"")) | st.sa
 
 @given(st.lists(LINE, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40))
 def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
-    """When lines arrive in arbitrary chunks, it should split only at 0x0A and keep an unterminated last line
-    separately.
+    """When a watch response arrives in arbitrary chunks, the line reader should split it only at newline bytes. Any
+    bytes after the last newline should be stored in `fragment`, not returned as a line.
     """
     data = b"".join(line + b"\n" for line in lines) + rest
     reader = lines_of(Response(*cut(data, sizes)))
@@ -115,9 +115,9 @@ def test_rest_returns_the_line_and_the_remaining_body(
     assert run(main()) == b"\n".join([*lines[at:], torn])
 
 
-async def test_rest_is_bounded() -> None:
-    """When a watch gets a huge HTML page or a truncated Status instead of events, `rest()`, which reads the remaining
-    body for the error message, should return at most `ERROR_BYTES` bytes and not raise.
+async def test_error_body_of_a_watch_is_read_up_to_a_size_limit() -> None:
+    """When a watch gets a huge HTML page instead of events, the client should keep only the first 64 KiB for its error
+    message. If the connection breaks during such a read, the client should keep what has arrived.
     """
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
@@ -131,7 +131,9 @@ async def test_rest_is_bounded() -> None:
 
 
 async def test_long_line_is_scanned_in_linear_time() -> None:
-    """When a 3 MiB line arrives in small chunks, it should scan each chunk only once."""
+    """When a 3 MiB line of a watch response arrives in small chunks, the line reader should search each chunk for a
+    newline only once.
+    """
     data = b"x" * (3 << 20) + b"\n"
     chunks = cut(data, [1024] * 3072)[::-1]
 

@@ -130,8 +130,8 @@ async def test_every_page_arrives(
 async def test_large_page_lost_to_an_unannounced_close_succeeds_on_retry(
     tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a 20 MB LIST response is lost because a proxy closed the connection, without `Connection: close`, before the
-    client had read it, the next `list()` call should return every item.
+    """When a 20 MB LIST fails because a proxy closed the connection, the next `list()` call should return every item.
+    This proxy closes right after sending each response, without a `Connection: close` header.
     """
     read, barrier = Body.read, threading.Barrier(2, timeout=60)
 

@@ -89,8 +89,8 @@ async def test_exec_plugin_runs_once_for_all_informers(client: str, server: Fake
 async def test_relative_plugin_is_found_in_a_merged_kubeconfig(
     client: str, server: FakeApiServer, home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When KUBECONFIG lists several files, it should resolve an exec plugin's path relative to the file that defines
-    it.
+    """When KUBECONFIG lists several files and one names an exec plugin by a relative path, a token refresh should look
+    for the plugin relative to that file.
     """
     (tmp_path / "empty").touch()
     monkeypatch.setenv("KUBECONFIG", f"{tmp_path / 'empty'}{os.pathsep}{home.kubeconfig}")
@@ -168,7 +168,9 @@ async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, ser
 async def test_malformed_kubeconfig_does_not_mask_the_401(
     client: str, server: FakeApiServer, home: Home, content: str
 ) -> None:
-    """When the default kubeconfig is empty or malformed, it should still raise the server's 401."""
+    """When a LIST gets a 401 and the token cannot be refreshed because the default kubeconfig is empty or malformed,
+    the caller should get the 401, not a kubeconfig error.
+    """
     home.kubeconfig.write_bytes(content.encode("latin-1"))
     server.tokens = {"other"}
     async with open_client(client, server.url, token="t-1") as api:
@@ -180,7 +182,9 @@ async def test_malformed_kubeconfig_does_not_mask_the_401(
 async def test_factory_on_unauthorized_replaces_the_kubeconfig_refresh(
     client: str, server: FakeApiServer, home: Home
 ) -> None:
-    """When a factory has `on_unauthorized`, it should call that after a 401 instead of the kubeconfig's exec plugin."""
+    """When an `InformerFactory` is given an `on_unauthorized` callback, its informers should handle a 401 by calling
+    the callback instead of running the kubeconfig's exec plugin.
+    """
     server.tokens = {"t-2"}
     asked: list[str] = []
     async with open_client(client, server.url, token="t-1") as api:

@@ -84,7 +84,9 @@ READERS: dict[str, Callable[[Any], Any]] = {
 @pytest.mark.parametrize("end", ["closed client", "malformed chunk"])
 @pytest.mark.parametrize("reader", READERS)
 async def test_silently_dropped_connection_raises_api_error(reader: str, end: str, status: int) -> None:
-    """When aiohttp drops a connection in the middle of a response, it should raise ApiError within seconds."""
+    """When aiohttp drops a connection in the middle of a response, for example after a malformed chunk, the pending
+    list, watch or write should raise ApiError within seconds.
+    """
     async with stalled(b"HTTP/1.1 %d X\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n" % status) as (api, writers):
         reading = asyncio.create_task(READERS[reader](api))
         await asyncio.sleep(1)
@@ -97,7 +99,7 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
 
 
 async def test_reset_of_an_idle_connection_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    """When a connection is reset after its response is complete, it should log nothing."""
+    """When the server resets a connection after sending a complete response, the client should log nothing."""
     async with stalled(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{") as (api, writers):
         reading = asyncio.create_task(request(api, "GET", "/", timeout=30))
         await asyncio.sleep(1)
@@ -113,7 +115,9 @@ async def test_reset_of_an_idle_connection_is_not_logged(caplog: pytest.LogCaptu
 
 @pytest.mark.skipif(not hasattr(ResponseHandler, "closed"), reason="aiohttp before 3.12 keeps no such error")
 async def test_closed_watch_leaves_no_unretrieved_exception() -> None:
-    """When the connection of a closed watch fails, it should leave no unretrieved exception for asyncio to log."""
+    """When the client closes a watch and the TLS shutdown then fails, asyncio should have no "exception was never
+    retrieved" error to log.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         watching = transport.get(api, WIDGETS.path(), {"watch": "true"}, what="watch", first_byte=30, headers={})
         async with watching as response:

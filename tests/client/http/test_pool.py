@@ -130,8 +130,8 @@ class FixedConnector(aiohttp.TCPConnector):
 
 
 async def test_fixed_pool_reserves_room_for_writes(caplog: pytest.LogCaptureFixture) -> None:
-    """When watches would fill a connection pool of fixed size, the informers should leave room for writes, log advice
-    to raise `connection_pool_maxsize`, and open the remaining watch once other watches have closed.
+    """When one more watch would fill a fixed-size connection pool, the informer should postpone that watch until others
+    close, so that writes still get a connection. The log should advise raising `connection_pool_maxsize`.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         await api.rest_client.close()

@@ -22,7 +22,7 @@ PATH = "/api/v1/namespaces/shop/configmaps/c"
 async def test_401_is_retried_only_with_a_new_token(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewed: bool
 ) -> None:
-    """When the server rejects a token, it should reload the kubeconfig and retry only if the token has changed."""
+    """When a request gets a 401, the client should reload the kubeconfig and retry only if the token has changed."""
     kubeconfig = tmp_path / "kubeconfig"
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
     async with FakeApiServer([CONFIG_MAPS]) as server:
@@ -43,7 +43,9 @@ async def test_401_is_retried_only_with_a_new_token(
 
 
 async def test_401_is_retried_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the server rejects every refreshed token, it should raise after the second 401."""
+    """When a request gets a 401 and its retry with a refreshed token gets another, the client should raise ApiError
+    instead of trying again.
+    """
     made: list[str] = []
 
     async def refresh(api: Any, _refused: int) -> None:

@@ -62,7 +62,9 @@ DATE = "Thu, 01 Jan 2026 00:00:00 GMT"
     ],
 )
 def test_error_response_becomes_one_printable_line(status: int, body: bytes, expected: str) -> None:
-    """When a response is an error, it should report the code, reason and message in one printable line."""
+    """When the API server returns an error response, the resulting ApiError should show the status code, reason and
+    message on one printable line.
+    """
     error = transport.status_error(WHAT, status, body, {})
     assert str(error).startswith(expected)
     assert str(error).isprintable()
@@ -70,8 +72,10 @@ def test_error_response_becomes_one_printable_line(status: int, body: bytes, exp
     assert error.status == (0 if "Unreadable" in expected else int(expected[:3]))
 
 
-def test_messages_are_bounded() -> None:
-    """When the server's error message is very long, it should be truncated."""
+def test_long_server_message_is_truncated_in_the_api_error() -> None:
+    """When an error response contains a very long message, the client should truncate it to about 1,000 characters in
+    the resulting ApiError.
+    """
     for body in (b"x" * 60_000, json.dumps(STATUS | {"message": "x " * 60_000}).encode()):
         assert len(str(transport.status_error(WHAT, 500, body, {}))) < 1100
 
@@ -104,7 +108,9 @@ def test_messages_are_bounded() -> None:
     ],
 )
 def test_longest_retry_after_wins(headers: Mapping[str, str], in_body: int | None, seconds: float | None) -> None:
-    """When a response has a Retry-After header, `retryAfterSeconds` or both, it should use the longest delay."""
+    """When a 429 response gives a delay in both its Retry-After header and its body's `retryAfterSeconds`,
+    `ApiError.retry_after` should be the longer delay. A missing or malformed header should be ignored.
+    """
     body = json.dumps(STATUS | ({"details": {"retryAfterSeconds": in_body}} if in_body else {})).encode()
     assert transport.status_error(WHAT, 429, body, headers).retry_after == seconds
 
@@ -177,7 +183,7 @@ async def fetch(api: Any, *, first_byte: float = 30.0) -> bytes:
 
 
 async def test_successful_get_reuses_its_connection(server: FakeApiServer) -> None:
-    """When the response is 200, it should return the body and reuse the connection."""
+    """When a GET succeeds, the client should return the response body and reuse the connection for the next request."""
     async with server.api_client() as api:
         for _ in range(2):
             assert json.loads(await fetch(api))["kind"] == "WidgetList"
@@ -216,7 +222,9 @@ async def test_stalled_error_body_still_reports_the_status(server: FakeApiServer
 
 
 async def test_missing_response_headers_time_out(server: FakeApiServer) -> None:
-    """When no response headers arrive, it should fail at the first-byte timeout and close the connection."""
+    """When the server accepts a request but never sends response headers, the client should time out with an ApiError
+    and close the connection.
+    """
     server.faults.add(match("list"), faults.NoAnswer())
     begin = asyncio.get_running_loop().time()
     async with server.api_client() as api:
@@ -237,7 +245,9 @@ async def test_disconnect_before_the_response_is_a_connection_error(server: Fake
 
 
 async def test_connection_refused_error_names_the_request() -> None:
-    """When the connection is refused, it should raise a connection error that names the request."""
+    """When the server refuses the TCP connection, the client should raise an ApiError that names the failed request,
+    such as "list widgets".
+    """
     async with FakeApiServer([WIDGETS]) as server:
         await server.stop()
         async with server.api_client() as api:
@@ -246,8 +256,8 @@ async def test_connection_refused_error_names_the_request() -> None:
 
 
 async def test_exhausted_pool_times_out(server: FakeApiServer) -> None:
-    """When a client exposes only `call_api` and all connections of its pool are busy, a request should fail with an
-    ApiError that says "no connection within 10 s".
+    """When all of a client's pooled connections stay busy, a LIST should fail with "no connection within 10 s". The
+    test hides the pool behind a wrapper, because the library would otherwise enlarge the pool.
     """
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
@@ -260,7 +270,7 @@ async def test_exhausted_pool_times_out(server: FakeApiServer) -> None:
 
 
 async def test_tcp_keepalive_is_enabled(server: FakeApiServer) -> None:
-    """When a watch is opened, it should enable TCP keepalive with an idle time of 30 s."""
+    """When the client opens a watch, it should enable TCP keepalive on the socket with an idle time of 30 s."""
     async with (
         server.api_client() as api,
         transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
@@ -271,7 +281,9 @@ async def test_tcp_keepalive_is_enabled(server: FakeApiServer) -> None:
 
 
 async def test_keepalive_idle_time_is_set_on_macos(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the platform has TCP_KEEPALIVE instead of TCP_KEEPIDLE, it should still set the idle time."""
+    """When the `socket` module has TCP_KEEPALIVE instead of TCP_KEEPIDLE, as on macOS, the client should still set a
+    watch's keepalive idle time to 30 s.
+    """
     option = socket.TCP_KEEPIDLE
     monkeypatch.delattr(socket, "TCP_KEEPIDLE")
     monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)

@@ -108,7 +108,9 @@ async def test_standby_takes_over_a_released_lease(server: FakeApiServer, api: A
 
 @pytest.mark.parametrize("error", [ValueError("a bug"), asyncio.CancelledError(), KeyboardInterrupt()])
 async def test_lease_is_released_if_the_block_raises(server: FakeApiServer, api: Any, error: BaseException) -> None:
-    """When the `lead` block raises, it should release the Lease and propagate the same exception."""
+    """When the code inside `async with elector.lead()` raises, the elector should release the Lease and propagate the
+    same exception.
+    """
     with pytest.raises(type(error)) as caught:
         async with LeaderElector(api, "operator").lead():
             raise error
@@ -142,7 +144,9 @@ async def test_lease_has_the_fields_that_client_go_writes(server: FakeApiServer,
 
 
 async def test_renewals_keep_the_labels_of_the_lease(server: FakeApiServer, api: Any) -> None:
-    """When another client labels the Lease, it should keep both the label and the leadership."""
+    """When another client adds a label to the Lease, the leader should keep renewing the Lease without removing the
+    label.
+    """
     hold(server, "")
     async with LeaderElector(api, "operator").lead():
         server.patch(LEASES, "operator", {"metadata": {"labels": {"team": "shop"}}}, namespace="default")
@@ -193,7 +197,7 @@ TROUBLES: dict[str, faults.Fault] = {
 async def test_leader_survives_renewal_failures_within_the_deadline(
     server: FakeApiServer, api: Any, trouble: str
 ) -> None:
-    """When renewals fail for less than the deadline, in whatever way, the leader should stay."""
+    """When Lease renewals fail or hang but recover before the renew deadline, the leader should keep its leadership."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         for _ in range(3):
@@ -278,8 +282,8 @@ async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, 
 async def test_response_just_before_the_deadline_renews_the_lease(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a Lease renewal gets its response just before the renew deadline and all retries hang, `LeaderElector`
-    should remain the leader and log the delay once.
+    """When a slow Lease renewal succeeds just before the renew deadline, the leader should keep its leadership, even
+    though the retries it started meanwhile hang. The leader should log "no answer" only once.
     """
     async with LeaderElector(api, "operator").lead() as leadership:
         server.faults.add(match("update", LEASES), faults.Delay(7.9))
@@ -304,7 +308,9 @@ async def test_leader_recognizes_its_record_after_many_rejected_writes(server: F
 async def test_rejected_renewals_cause_few_requests_and_log_lines(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When every renewal is rejected, it should make at most ten attempts, and log once for each kind of request."""
+    """When every request to renew the Lease gets a 429, the leader should send at most ten requests before losing its
+    leadership. It should log one warning for the failed update and one for the failed GETs.
+    """
     with pytest.raises(NotLeaderError):
         async with server.api_client() as api, LeaderElector(api, "operator").lead():
             rule = server.faults.add(match(resource=LEASES), TROUBLES["429"], times=None)
@@ -356,8 +362,8 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
 
 @pytest.mark.parametrize("steps", range(6))
 async def test_second_cancellation_does_not_release_a_kept_lease(server: FakeApiServer, api: Any, steps: int) -> None:
-    """When a leader has called `keep_lease()`, so that the Lease expires instead of being released, cancelling its task
-    twice should not release the Lease, wherever the second cancellation interrupts the cleanup.
+    """When a leader calls `keep_lease()` and its task is then cancelled twice in quick succession, the Lease should not
+    be released. `keep_lease()` tells the elector to let the Lease expire instead.
     """
     async with candidates(api) as (one,):
         await asyncio.sleep(5)
@@ -372,7 +378,9 @@ async def test_second_cancellation_does_not_release_a_kept_lease(server: FakeApi
 
 
 async def test_leader_stops_if_another_process_holds_the_lease(server: FakeApiServer, api: Any) -> None:
-    """When the Lease is deleted and another process recreates it, it should raise NotLeaderError at the next renewal."""
+    """When the Lease is deleted and recreated with another holder, the previous leader should raise NotLeaderError at
+    its next renewal.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         server.delete(LEASES, "operator", namespace="default")
@@ -385,7 +393,9 @@ async def test_leader_stops_if_another_process_holds_the_lease(server: FakeApiSe
 
 
 async def test_leader_recreates_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
-    """When somebody deletes the lease and nobody takes it, the leader should make it again and go on."""
+    """When the Lease is deleted and no other candidate acquires it, the leader should recreate the Lease and keep its
+    leadership.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         server.delete(LEASES, "operator", namespace="default")
@@ -404,7 +414,9 @@ async def test_only_one_of_two_processes_with_the_same_identity_leads(server: Fa
 
 @pytest.mark.long
 async def test_leader_survives_lost_responses(server: FakeApiServer, api: Any) -> None:
-    """When renewals are stored but their responses are repeatedly lost, it should stay the leader."""
+    """When the API server stores Lease renewals but its responses are repeatedly lost, the leader should keep its
+    leadership.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         for _ in range(10):
@@ -435,7 +447,9 @@ async def test_lease_is_renewed_despite_an_exhausted_connection_pool(server: Fak
 
 
 async def test_elector_accepts_a_wrapped_client(server: FakeApiServer, api: Any) -> None:
-    """When the client is a delegating wrapper, it should hold the Lease and leave the wrapped client usable."""
+    """When `LeaderElector` is given a wrapper that delegates to an ApiClient, the elector should acquire and renew the
+    Lease as usual, and leave the ApiClient open afterwards.
+    """
 
     class Wrapper:
         def __init__(self) -> None:
@@ -531,7 +545,9 @@ async def test_failed_release_is_retried(server: FakeApiServer, api: Any, troubl
 
 
 async def test_release_gives_up_on_a_silent_server(server: FakeApiServer, api: Any) -> None:
-    """When the API server does not respond to the release, it should leave the `lead` block within six seconds."""
+    """When a leader tries to release its Lease and the API server does not respond, the leader should give up within
+    six seconds.
+    """
     async with LeaderElector(api, "operator").lead():
         server.faults.add(match(resource=LEASES), faults.NoAnswer(), times=None)
         start = now()
@@ -581,7 +597,9 @@ async def test_lost_lease_is_raised_despite_a_swallowed_cancellation(
 
 
 async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiServer, api: Any) -> None:
-    """When the Lease is lost, it should raise NotLeaderError without chaining the block's cancellation."""
+    """When the leader loses its Lease, `async with elector.lead()` should raise NotLeaderError with no chained
+    exception. The CancelledError that interrupts the leader's work is an internal detail.
+    """
     with pytest.raises(NotLeaderError) as caught:
         async with LeaderElector(api, "operator").lead():
             await server.stop()
@@ -590,7 +608,9 @@ async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiS
 
 
 async def test_outer_cancellation_wins_over_a_lost_lease(server: FakeApiServer, api: Any) -> None:
-    """When the caller is cancelled at the moment the Lease is lost, it should stay cancelled."""
+    """When a leader's asyncio task is cancelled just as the renew deadline passes, the task should end with
+    CancelledError instead of NotLeaderError.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         [*_, renewal] = server.requests
@@ -602,7 +622,7 @@ async def test_outer_cancellation_wins_over_a_lost_lease(server: FakeApiServer, 
 
 
 async def test_standby_logs_the_holder_once(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When another process holds the lease, the log should name it once."""
+    """When another process holds the Lease, a waiting candidate should log the holder's identity only once."""
     caplog.set_level("INFO")
     hold(server, seconds=3600)
     async with candidates(api):
@@ -614,7 +634,9 @@ async def test_standby_logs_the_holder_once(server: FakeApiServer, api: Any, cap
 async def test_standby_logs_a_missing_permission_once(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a candidate may not read leases, its log should say so, and not every two seconds."""
+    """When a leader election candidate lacks the RBAC permission to read Leases, it should log the 403 once instead of
+    at every retry.
+    """
     server.forbid(LEASES)
     async with candidates(api):
         await asyncio.sleep(60)
@@ -639,7 +661,9 @@ async def test_standby_logs_a_missing_permission_once(
     ],
 )
 async def test_invalid_settings_raise_value_error(server: FakeApiServer, wrong: dict[str, Any], message: str) -> None:
-    """When the elector's settings are invalid, it should raise ValueError in the constructor."""
+    """When `LeaderElector` gets invalid settings, such as an empty identity or a `lease_duration` no longer than
+    `renew_deadline`, its constructor should raise ValueError.
+    """
     async with server.api_client() as api:
         with pytest.raises(ValueError, match=message):
             LeaderElector(api, **{"name": "operator", **wrong})
@@ -648,7 +672,9 @@ async def test_invalid_settings_raise_value_error(server: FakeApiServer, wrong: 
 async def test_defaults_are_a_unique_identity_and_the_pods_namespace(
     server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When identity and namespace are omitted, it should use a unique identity and the pod's namespace."""
+    """When `LeaderElector` is created without `identity` and `namespace`, it should use the hostname plus a unique
+    suffix as its identity, and the pod's namespace for the Lease.
+    """
     async with server.api_client() as api:
         one, other = (LeaderElector(api, "operator") for _ in range(2))
         assert one.identity != other.identity
@@ -769,8 +795,8 @@ async def test_suspension_past_the_deadline_ends_the_leadership(
 async def test_short_suspension_only_counts_toward_the_deadline(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the wall clock jumps and the leader's machine sleeps for 5 s, `LeaderElector` should remain the leader. If
-    renewals are failing, the time asleep should count toward the renew deadline.
+    """When the leader's machine is suspended for 5 s, the leader should keep its leadership, whatever the wall clock
+    shows afterwards. If Lease renewals are failing, the suspended time should count toward the renew deadline.
     """
     async with candidates(api) as [leader]:
         await asyncio.sleep(1)

@@ -36,8 +36,8 @@ def schedule(seed: int) -> tuple[list[float], list[Trouble]]:
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(10))
 def test_random_faults_never_produce_two_leaders(part: int) -> None:
-    """When candidates suffer random faults, it should never have two leaders or writers at once, and elect a leader
-    afterwards.
+    """When random faults are injected into a simulated leader election, no two candidates should ever lead or write at
+    the same time. Once the faults end, a leader should be elected.
     """
     first = random.SystemRandom().randrange(10**9) if EXAMPLES else part * 1000
     for seed in range(first, first + (EXAMPLES // 10 or 4)):

@@ -72,8 +72,8 @@ def _objects(server):
 
 
 async def test_get_sends_one_request_even_for_a_cached_object(server):
-    """When `Context.get` reads an object, it should send one GET even if the object is cached. The RBAC Role that the
-    fake server generates from the requests should then include `get`.
+    """When `Context.get` reads an object, it should send one GET even if the object is cached. The operator therefore
+    needs the RBAC verb `get` for that resource.
     """
     async with stepping(server, owning()) as step:
         found = await step(lambda context: context.get(CONFIG_MAPS, "c"))

@@ -193,8 +193,8 @@ async def test_result_is_sensitive_if_the_informers_resource_is(server):
 
 
 async def test_served_kind_whose_name_ends_in_list_is_found(server):
-    """When the server has a real resource of kind GadgetList, `Context.resource_for` should return `gadgetlists` for
-    such a manifest, and not mistake it for a list of Gadgets.
+    """When a manifest has `kind: GadgetList` and the server has a resource of that kind, `Context.resource_for` should
+    return `gadgetlists` instead of mistaking the manifest for a list of Gadgets.
     """
     entry = {"namespaced": True, "verbs": ["get"]}
     entries = [entry | {"name": f"{kind.lower()}s", "kind": kind} for kind in ("Gadget", "GadgetList")]
@@ -204,7 +204,7 @@ async def test_served_kind_whose_name_ends_in_list_is_found(server):
     assert resource.plural == "gadgetlists"
 
 
-async def test_stored_resource_is_preferred_among_two_of_one_kind(server):
+async def test_resource_that_supports_get_is_preferred_if_two_share_a_kind(server):
     """When discovery lists two resources of the same kind, one that supports only `create` and one that supports `get`,
     `Context.resource_for` should return the one that supports `get`.
     """

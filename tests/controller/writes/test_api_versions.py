@@ -72,8 +72,9 @@ def is_apply(request):
 
 
 async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
-    """When `apply(take_fields_of=["old"])` takes over fields that manager "old" wrote in v1beta1 and that have the same
-    names in v1, it should patch managedFields once, and remove the fields that the body omits.
+    """When a v1 `Context.apply` takes over fields that another field manager wrote in v1beta1, it should need only one
+    managedFields patch if both versions use the same field names. Any of those fields that the applied manifest omits
+    should be removed.
     """
     create(server, {"size": 2, "old": 1}, entry("old", "v1beta1", "size", "old"))
     async with stepping(server) as step:
@@ -82,8 +83,8 @@ async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
 
 
 async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
-    """When `apply(take_fields_of=["old"])` takes over fields that manager "old" wrote under other names in v1alpha1 and
-    v1beta1, it should patch managedFields once per API version.
+    """When a v1 `Context.apply` takes over another field manager's v1alpha1 and v1beta1 fields, and the field names
+    differ between versions, it should patch managedFields once per old version.
     """
     create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
     for version in ("v1alpha1", "v1beta1"):
@@ -96,8 +97,9 @@ async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
 
 
 async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog):
-    """When `apply(take_fields_of=...)` takes over a v1beta1 field that the server does not remove, such as a defaulted
-    one, it should return the field to its previous manager, warn once, and not try again.
+    """When `Context.apply` takes over another field manager's field in order to remove it, but the server keeps the
+    field, the apply should hand ownership back, warn once and not retry. Here it is a defaulted field that exists only
+    in an older API version.
     """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
@@ -110,9 +112,10 @@ async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog
     assert "keeps fields that 'old' has set in example.test/v1beta1" in text
 
 
-async def test_own_older_entry_takes_only_fields_of_its_version(server):
-    """When the operator's own managedFields entry is still in v1beta1, whose field names differ from v1,
-    `apply(take_fields_of=...)` should begin by moving only the other manager's v1beta1 fields into that entry.
+async def test_takeover_starts_with_the_api_version_of_the_operators_entry(server):
+    """When the operator's managedFields entry is still in v1beta1 and `Context.apply` takes over another field
+    manager's v1beta1 and v1 fields, the first managedFields patch should move only the v1beta1 fields. An entry can
+    name fields in only one API version.
     """
     ours = entry("websites", "v1beta1", "count", operation="Apply")
     create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
@@ -122,8 +125,9 @@ async def test_own_older_entry_takes_only_fields_of_its_version(server):
 
 
 async def test_subresource_and_own_apply_entries_are_not_taken(server):
-    """When `apply(take_fields_of=...)` is asked to take over fields only from the operator itself and from a manager
-    that wrote through /scale, it should not patch managedFields.
+    """When `Context.apply` is asked to take over fields (`take_fields_of=`) but none are eligible, it should not patch
+    managedFields. Fields written through a subresource such as /scale are not eligible, nor are those that the operator
+    itself has applied.
     """
     ours = entry("websites", "v1", "size", operation="Apply")
     create(server, {"size": 2, "replicas": 1}, ours, entry("old", "v1", "replicas") | {"subresource": "scale"})
@@ -144,8 +148,9 @@ async def test_subresource_and_own_apply_entries_are_not_taken(server):
     ],
 )
 async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, answer, is_given_back):
-    """When `apply(take_fields_of=...)` is rejected and the patch that returns the fields to their previous manager also
-    fails, that patch should be retried after a 409 or a Retry-After. A 403 should log a warning.
+    """When `Context.apply` takes over another field manager's fields and the apply is then rejected, it should patch
+    managedFields to hand them back. That patch should be retried after a 409 or a Retry-After, whereas a 403 should
+    cause a warning.
     """
     create(server, {"size": 2, "old": 1}, entry("old", "v1", "size", "old"))
     rewrite = match(when=lambda one: b"managedFields" in one.body)
@@ -162,8 +167,8 @@ async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, an
 
 
 async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
-    """When the server stores an `apply(take_fields_of=...)` but the response is cut off, the operator should keep
-    ownership of the applied fields instead of rolling managedFields back.
+    """When an apply that takes over another field manager's fields is stored, but its response is cut off, the operator
+    should keep its field ownership. It should not hand fields back as it does after a rejected apply.
     """
     create(server, {"old": 1}, entry("old", "v1", "old"))
     server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
@@ -186,8 +191,8 @@ async def test_failed_ownership_transfer_is_not_rolled_back(server):
 
 
 async def test_ownership_rollback_keeps_a_concurrent_edit(server):
-    """When a user edits fields while an `apply(take_fields_of=...)` is being rejected, the rollback of managedFields
-    should leave the user as the owner of the edited fields.
+    """When `Context.apply` takes over another field manager's fields and the apply is then rejected, it should hand
+    back only those that nobody has edited meanwhile. A user who has edited a field should remain its owner.
     """
     ours = entry("websites", "v1", "size", "ours", operation="Apply")
     create(server, {"size": 1, "ours": 1, "a": 1, "b": 1}, entry("old", "v1", "a", "b"), ours)
@@ -212,8 +217,9 @@ def fails_to_convert(server, version="v1alpha1", status=500):
 
 
 async def test_entries_of_removed_versions_are_repaired_together(server, caplog):
-    """When an apply gets a conversion error because managedFields entries name versions that were removed from the CRD,
-    `Context.apply` should rewrite all those entries to v1, and leave entries of served versions alone.
+    """When an apply fails because managedFields entries name versions that were removed from the CRD, `Context.apply`
+    should change all those entries to the version being applied. Entries of versions that are still served should stay
+    unchanged.
     """
     server.add_resource(evolve(POOLS, version="v1beta1"))
     server.add_resource(Resource("example.test", "v1alpha2", "others", kind="Other"))

@@ -78,9 +78,9 @@ def recreate(server, **metadata):
         ("metadata only", "", "apply!", "apply!"),
     ],
 )
-async def test_owned_apply_sends_the_expected_requests_per_cache_type(server, cache, again, changed, restarted):
-    """When `Context.apply` repeats a ConfigMap's body, a full cache should make the request unnecessary, even after a
-    restart. A partial cache should do so only until a restart. A changed body should always take one request.
+async def test_repeated_apply_is_skipped_only_if_the_cache_shows_it_is_a_noop(server, cache, again, changed, restarted):
+    """When `Context.apply` repeats the same manifest for a cached ConfigMap, it should send no request. After an
+    operator restart, it should skip the request only if the cache includes both the data and managedFields.
     """
     async with stepping(server, CACHES[cache]) as step:
         sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
@@ -140,8 +140,9 @@ async def test_unowned_apply_needs_no_read_or_precondition(server):
     [(False, {}, "apply!"), (True, {}, "peek, apply!"), (False, {"take_fields_of": ["nobody"]}, "peek, apply!")],
 )
 async def test_stripped_managed_fields_are_read_only_if_needed(server, site, further_owner, options, expected):
-    """When the cache strips managedFields, `Context.apply` should read the live object first only if that object has a
-    second owner or `take_fields_of` is given.
+    """When the cache strips managedFields, `Context.apply` should read the live object first only if it needs them. It
+    needs them if the object also has an owner reference to someone else, or to take over another field manager's fields
+    (`take_fields_of=`).
     """
     other = server.create(WEBSITES, website("b"))
     references = [reference(site, controller=True), *([reference(other)] if further_owner else [])]
@@ -151,8 +152,8 @@ async def test_stripped_managed_fields_are_read_only_if_needed(server, site, fur
 
 
 async def test_uid_in_the_body_forces_a_live_ownership_check(server):
-    """When the caller's body has a uid, `Context.apply` cannot use the cached UID as a precondition, so it should read
-    the live object to check who owns it.
+    """When a manifest sets `metadata.uid`, `Context.apply` should check who owns the object with a live read instead of
+    the cache. The caller's UID replaces the precondition that normally guards against a stale cache.
     """
     async with stepping(server, owning()) as step:
         uid = (await step(applying())).uid
@@ -160,8 +161,9 @@ async def test_uid_in_the_body_forces_a_live_ownership_check(server):
 
 
 async def test_releasing_shared_fields_does_not_create_the_object(server):
-    """When `apply(shared=True)` gives up its fields by applying only a name, and the object does not exist, it should
-    not create the object.
+    """When a reconcile gives up its fields in a ConfigMap that does not exist, `Context.apply` should not create the
+    ConfigMap. Fields are given up by applying a name-only manifest with `shared=True` (one field manager per reconciled
+    object).
     """
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "peek 404"
@@ -169,8 +171,9 @@ async def test_releasing_shared_fields_does_not_create_the_object(server):
 
 
 async def test_releasing_shared_fields_of_a_cached_object_needs_no_read(server):
-    """When `apply(shared=True)` gives up its fields by applying only a name, and the object is cached, it should send
-    the apply without a read.
+    """When a reconcile gives up its fields in a cached ConfigMap, `Context.apply` should send the apply without reading
+    the ConfigMap first. Fields are given up by applying a name-only manifest with `shared=True` (one field manager per
+    reconciled object).
     """
     async with stepping(server, owning()) as step:
         await step(applying(shared=True))
@@ -258,8 +261,8 @@ async def test_apply_of_a_normalized_value_stays_a_noop(server):
 
 
 async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
-    """When the operator applies body A, and skips body B because another replica has already applied it, applying A
-    again should send a request.
+    """When another replica has applied new data to a ConfigMap, `Context.apply` should skip the same new data as a
+    no-op. Applying the old data afterwards should send a request, although it repeats this replica's last request.
     """
     async with stepping(server, owning()) as step:
         await step(applying(owned=False))
@@ -308,8 +311,8 @@ async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer,
 
 
 async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
-    """When the informer caches only the result of a `decode` function, a repeated `Context.apply` should read the live
-    object and skip the write.
+    """When an informer caches only a value computed from each object (`decode=`), a repeated `Context.apply` should
+    detect the no-op by reading the live object, and send no write.
     """
 
     def setup(manager, _):
@@ -336,8 +339,9 @@ async def test_apply_is_resent_if_responses_lack_managed_fields(server):
 
 
 async def test_apply_drops_its_precondition_after_five_conflicts(server):
-    """When an object changes so often that five attempts of `Context.apply` get a 409, the call should check that the
-    owner still exists, and then apply without a resourceVersion precondition.
+    """When a ConfigMap changes so often that `Context.apply` gets five 409s in a row, the next attempt should have no
+    resourceVersion precondition. Before that attempt, it should check that the reconciled object, which owns the
+    ConfigMap, still exists.
     """
     async with stepping(server, owning()) as step:
         await step(applying())
@@ -346,8 +350,9 @@ async def test_apply_drops_its_precondition_after_five_conflicts(server):
 
 
 async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
-    """When `Context.apply` has dropped its resourceVersion precondition after five conflicts and the object is then
-    deleted, it should recreate the object with a precondition that only a create can satisfy.
+    """When an object is deleted after five conflicts have made `Context.apply` drop its resourceVersion precondition,
+    the apply should use a precondition again to recreate the object. That keeps it from overwriting an object that
+    someone else creates first.
     """
     actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
     async with stepping(server, owning()) as step:
@@ -358,7 +363,10 @@ async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
 
 
 async def test_contended_apply_in_a_finalizer_keeps_the_owner(server):
-    """When a finalizer's apply conflicts repeatedly, it should still preserve the object's owner reference."""
+    """When a finalizer's cleanup function applies a ConfigMap owned by the terminating object and gets repeated
+    conflicts, the ConfigMap should keep its owner reference. Server-side apply would remove the reference if a retry
+    omitted it.
+    """
 
     async def finalize(_, context):
         before_writes(server, lambda: touch(server), times=7, name="c")
@@ -374,8 +382,8 @@ async def test_contended_apply_in_a_finalizer_keeps_the_owner(server):
 
 @pytest.mark.parametrize("exists", [True, False])
 async def test_unrelated_conflict_is_raised_after_one_read(server, exists):
-    """When a 409 is not caused by a stale resourceVersion, as with a ResourceQuota update, it should be raised after
-    one read.
+    """When `Context.apply` gets a 409 that is not caused by a stale resourceVersion, such as a ResourceQuota conflict,
+    it should read the target object once and then raise without retrying.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -387,15 +395,18 @@ async def test_unrelated_conflict_is_raised_after_one_read(server, exists):
 
 
 async def test_conflict_with_retry_after_is_retried_without_a_read(server):
-    """When a 409 has a Retry-After, the apply should wait instead of reading the object."""
+    """When `Context.apply` gets a 409 with a Retry-After header, it should resend the request without first reading the
+    live object, which it does after other conflicts.
+    """
     server.faults.add(match(name="c"), faults.status_answer(409, "Conflict", "later", retry_after=1))
     async with stepping(server) as step:
         assert await step.sends(applying()) == "apply! 409, apply!"
 
 
 async def test_object_recreated_during_a_retry_after_is_a_conflict(server):
-    """When an object is deleted and recreated with the desired content while `Context.apply` waits for a Retry-After,
-    the apply should raise 409 instead of being skipped as a no-op.
+    """When an object is deleted and another replica recreates it while `Context.apply` waits out a Retry-After, the
+    apply should raise 409 because the UID has changed. This holds even if the new object already has the desired
+    content.
     """
 
     async def replace_by_an_identical_one(exchange, proceed):
@@ -411,9 +422,9 @@ async def test_object_recreated_during_a_retry_after_is_a_conflict(server):
             await step(applying(CHANGED))
 
 
-async def test_apply_for_a_deleted_owner_is_not_retried(server):
-    """When the Website being reconciled has been deleted, `Context.apply` of a dependent should confirm that with one
-    read, and then raise without sending a write.
+async def test_apply_for_a_deleted_owner_raises_without_a_write(server):
+    """When an object is deleted during its reconcile, `Context.apply` of a dependent ConfigMap should confirm the
+    owner's deletion with one read, and raise `ApiError` without sending a write.
     """
     async with stepping(server) as step:
 
@@ -442,8 +453,9 @@ def invalid(field, message="Invalid value"):
     ],
 )
 async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server, exists, options, answer, expected):
-    """When an apply is rejected, `Context.apply` should read the object to look for another manager's clashing field
-    only if the error is a 422 that names a field, and the object may already exist.
+    """When `Context.apply` gets a 422 that names a field, it should read the live object to look for a clashing field
+    of another field manager. It should skip that read for other errors, and if the request could only have created a
+    new object.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -467,9 +479,9 @@ async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server
     ],
 )
 async def test_rejection_names_the_manager_of_the_clashing_field(server, field, message, is_theirs):
-    """When an apply is rejected because of a stored field that the body omits, such as an env `value` beside the
-    applied `valueFrom`, the error should suggest `take_fields_of` with that field's manager. Other rejections should
-    get no such hint.
+    """When an apply is rejected because it clashes with another field manager's field, the error should suggest taking
+    over that manager's fields with `take_fields_of=`. An example is applying `valueFrom` to an env variable that has a
+    `value`. Other rejections should get no such hint.
     """
     theirs = {"spec": {"env": [{"name": "A", "value": "1"}], "extra": {"size": 1}}}
     server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}})
@@ -515,9 +527,9 @@ async def test_object_deleted_before_adoption_is_created_without_a_warning(serve
     assert (owners(stored(server)), warnings(caplog)) == (["a"], [])
 
 
-async def test_object_handed_over_before_adoption_logs_no_warning(server, site, caplog):
-    """When a user adds the Website's controller reference to a ConfigMap just before `Context.apply` would add it, the
-    apply should not warn that it adopted the ConfigMap.
+async def test_no_adoption_warning_if_a_user_has_just_added_the_owner_reference(server, site, caplog):
+    """When a user makes the reconciled object a ConfigMap's controller just before `Context.apply` would add the same
+    owner reference, the apply should not warn that it adopted the ConfigMap.
     """
     server.create(CONFIG_MAPS, THEIRS)
     patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
@@ -557,8 +569,9 @@ async def test_handover_command_has_a_namespace_only_if_namespaced(server):
     ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
 )
 async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt, force):
-    """When `apply(adopt=False)` expects to create the object, it should send force=false, in case someone else's object
-    exists after all. It should force an update of the operator's own object.
+    """When `Context.apply` must not take over other clients' objects (`adopt=False`) and its target is not in the
+    cache, it should send `force=false`, in case the target exists after all. An update of the operator's own object
+    should use `force=true`.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -568,10 +581,10 @@ async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt
 
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
-async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
-    """When `apply(adopt=False)` creates an object whose ownerReferences do not make the reconciled Website its
-    controller, it should add the applied-by annotation, so that the operator can recognize the object later. Otherwise
-    it should not.
+async def test_applied_by_annotation_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
+    """When an operator that never takes over other clients' objects (`adopt=False`) applies a new ConfigMap, it should
+    add an `applied-by` annotation to recognize the ConfigMap later. The annotation should be omitted if a controller
+    reference to the reconciled object already serves that purpose.
     """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
@@ -580,9 +593,10 @@ async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, 
     assert (MARKER in result.metadata.annotations) == (controller != "reconciled")
 
 
-async def test_naming_the_controller_does_not_bypass_adopt_false(server):
-    """When an object has another controller and the body repeats that owner reference, `apply(adopt=False)` should
-    still raise, unless the operator has applied the object before.
+async def test_copying_another_controllers_owner_reference_does_not_allow_an_apply(server):
+    """When `Context.apply` must not take over other clients' objects (`adopt=False`), it should raise for another
+    controller's ConfigMap, even if the manifest copies the ConfigMap's ownerReferences. After one apply with
+    `adopt=True`, it should accept that ConfigMap.
     """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]))
@@ -600,9 +614,9 @@ async def test_naming_the_controller_does_not_bypass_adopt_false(server):
 
 
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
-async def test_fight_warning_suggests_shared_only_if_it_is_unused(server, caplog, options):
-    """When another client keeps removing an applied field, the warning should name the field, and suggest `shared=True`
-    (one field manager per reconciled object) only if the apply does not already use it.
+async def test_reverted_apply_warning_suggests_the_shared_option_unless_it_is_set(server, caplog, options):
+    """When another client keeps removing an applied field, the controller should log one warning that names the field.
+    The warning should suggest `shared=True` (one field manager per reconciled object) unless the apply already uses it.
     """
     server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
@@ -614,9 +628,10 @@ async def test_fight_warning_suggests_shared_only_if_it_is_unused(server, caplog
     assert ("pass shared=True" in text) == ("shared" not in options)
 
 
-async def test_repeated_apply_of_an_unobserved_object_is_not_a_fight(server, caplog):
-    """When every apply must be sent because the cache holds only `decode` results and reading the object is forbidden,
-    the controller should not warn that another client is reverting its writes.
+async def test_repeated_apply_without_read_access_logs_no_revert_warning(server, caplog):
+    """When the same apply is sent repeatedly because the operator cannot tell that it is a no-op, the controller should
+    not warn that another client is reverting its writes. Here the cache omits the object's content, and live reads get
+    a 403.
     """
 
     def setup(manager, _):
@@ -629,7 +644,7 @@ async def test_repeated_apply_of_an_unobserved_object_is_not_a_fight(server, cap
     assert warnings(caplog) == []
 
 
-async def test_fight_in_a_finalizer_backs_off(server):
+async def test_finalizer_backs_off_if_another_client_keeps_undoing_its_apply(server):
     """When another client keeps deleting a ConfigMap that a finalizer's cleanup function applies, the controller should
     back off between calls of that function, as it does between reconciles.
     """
@@ -646,9 +661,9 @@ async def test_fight_in_a_finalizer_backs_off(server):
     assert 4 <= describe(server.requests).count("apply") <= 8
 
 
-async def test_spec_edit_ends_the_fight_backoff(server):
-    """When a Website's reconciles are backing off because another client keeps deleting its ConfigMap, an edit of the
-    Website's spec should be reconciled at once.
+async def test_spec_edit_ends_the_backoff_caused_by_reverted_writes(server):
+    """When a controller is backing off because another client keeps deleting an applied ConfigMap, an edit of the
+    reconciled object's spec should still be reconciled at once.
     """
     after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
     async with stepping(server) as step:
@@ -668,8 +683,8 @@ async def test_an_empty_apply_creates_its_object(server):
 
 
 async def test_shared_field_manager_includes_the_singleton_name(server):
-    """When operator "websites" calls `apply(shared=True)` from its singleton "all" (a reconcile loop that is tied to no
-    object), the field manager should be "websites/all".
+    """When a singleton (a reconcile loop that is tied to no object) applies with its own field manager (`shared=True`),
+    that field manager should be named "<operator name>/<singleton name>".
     """
 
     async def contribute(context):
@@ -681,7 +696,9 @@ async def test_shared_field_manager_includes_the_singleton_name(server):
 
 
 async def test_owner_reference_uses_the_kind_from_the_server(server, site):
-    """When the controller's Resource has a wrong kind, the owner reference should have the kind that the server sent."""
+    """When a controller's `Resource` declares the wrong kind for the reconciled objects, `Context.apply` should give a
+    dependent an owner reference with the kind that the API server reported.
+    """
 
     async def reconcile(_, context):
         await applying()(context)
@@ -714,9 +731,9 @@ async def test_unchanged_keyed_list_is_not_applied_after_a_restart(server):
 
 
 @pytest.mark.parametrize("other", [{"label_selector": "a=b"}, {"namespace": "other"}], ids=str)
-async def test_noop_is_proven_by_the_informer_that_has_the_object(server, other):
-    """When a resource has two informers and the object is outside the first one's selector or namespace,
-    `Context.apply` should use the second cache to skip a repeated apply.
+async def test_repeated_apply_is_skipped_if_a_second_informer_has_the_object(server, other):
+    """When two informers watch ConfigMaps and only the second one covers an applied ConfigMap, `Context.apply` should
+    compare a repeated manifest with the second informer's copy, and send no request.
     """
 
     def setup(manager, _):
@@ -760,8 +777,9 @@ async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(serv
 
 
 async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
-    """When `apply(shared=True, adopt=False)` only gives up its fields by applying a bare name, it should be sent even
-    though another client created the object.
+    """When a reconcile only gives up its fields in another client's ConfigMap, `Context.apply` should send the request
+    even if adopting that ConfigMap is forbidden (`adopt=False`). Fields are given up by applying a name-only manifest
+    with `shared=True` (one field manager per reconciled object).
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
@@ -769,8 +787,8 @@ async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
 
 
 async def test_apply_to_a_recreated_reconciled_object_raises(server):
-    """When a Website is deleted and recreated during its reconcile, `Context.apply` to that Website should raise, even
-    if the cache already has the new Website.
+    """When an object is deleted and recreated during its own reconcile, `Context.apply` to that object should raise an
+    `ApiError` that says so, even if the cache already has the replacement.
     """
 
     async def act(context):
@@ -785,7 +803,9 @@ async def test_apply_to_a_recreated_reconciled_object_raises(server):
 
 
 async def test_object_restored_from_a_backup_is_applied_again(server):
-    """When an object is restored with the same managedFields and a new UID, it should send the apply again."""
+    """When an applied ConfigMap is restored from a backup with the same managedFields but a new UID, `Context.apply`
+    should send the same manifest again instead of skipping it as a no-op.
+    """
 
     def act(context):
         # The server ignores `generation`, so only the record of an earlier apply can prove this one a no-op.
@@ -802,8 +822,9 @@ async def test_object_restored_from_a_backup_is_applied_again(server):
 
 
 async def test_shared_apply_of_only_kind_and_name_creates_nothing(server):
-    """When the body of `apply(shared=True)` has only apiVersion, kind and a name, which means giving up the fields
-    applied earlier, it should not create a missing object.
+    """When a manifest has only apiVersion, kind and a name, `Context.apply` with `shared=True` (one field manager per
+    reconciled object) should not create a missing object. Such a manifest only gives up fields that were applied
+    earlier.
     """
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, shared=True))
@@ -811,7 +832,9 @@ async def test_shared_apply_of_only_kind_and_name_creates_nothing(server):
 
 
 async def test_owner_from_a_metadata_cache_has_its_real_kind(server):
-    """When the controller caches only metadata, the owner reference should have the owner's real kind."""
+    """When a controller reconciles Secrets from a metadata-only informer and applies a ConfigMap, the ConfigMap's owner
+    reference should have the kind Secret, and not PartialObjectMetadata.
+    """
     server.add_resource(SECRETS)
     server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})
 

@@ -55,9 +55,9 @@ async def test_generated_reconciles_keep_the_other_clients_edits(server, library
 
 
 @pytest.mark.parametrize("first", ["patch_status", "patch"])
-async def test_exact_conflicts_after_an_own_write(server, first):
-    """When a user appends to a list during a reconcile, `patch(exact=True)` (optimistic concurrency) should fail with
-    409, even if an earlier write of that reconcile has returned a resourceVersion that includes the user's edit.
+async def test_earlier_write_does_not_hide_a_user_edit_from_optimistic_concurrency(server, first):
+    """When a user edits an object during its reconcile, `Context.patch` with optimistic concurrency (`exact=True`)
+    should raise 409. This holds even if another write in that reconcile has since returned the latest resourceVersion.
     """
 
     async def act(site, context):
@@ -70,7 +70,7 @@ async def test_exact_conflicts_after_an_own_write(server, first):
     assert (await reconciled(server, Site, INITIAL, act))["spec"]["ports"] == [1, 2]
 
 
-async def test_exact_tolerates_a_stamp_on_an_own_write(server):
+async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(server):
     """When the response to a reconcile's patch has an extra annotation, as a mutating webhook would add, a later
     `patch(exact=True)` (optimistic concurrency) in that reconcile should still succeed.
     """
@@ -122,9 +122,10 @@ async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, write
 
 @pytest.mark.parametrize("cached", [True, False])
 @pytest.mark.parametrize("which", [0, 1])
-async def test_each_get_has_its_own_baseline(server, cached, which):
-    """When `Context.get` reads a Deployment twice and another client changes `spec.size` after each read, a patch with
-    either edited instance should write only the edited field, and keep the latest size.
+async def test_patch_from_either_of_two_stale_reads_writes_only_the_edited_field(server, cached, which):
+    """When a reconcile reads a Deployment twice into attrs instances, edits either copy and sends its spec as a patch,
+    only the edited field should be written. A field that another client changed after each read should keep its latest
+    value.
     """
     create_deployment(server, size=3)
 
@@ -158,7 +159,7 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
     assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
 
 
-async def test_status_instance_needs_no_permission_to_list(server):
+async def test_reading_and_patching_a_typed_status_needs_no_list_permission(server):
     """When RBAC forbids listing Deployments in a namespace, a reconcile should still be able to read one there with
     `Context.get(model=...)` and write back its edited status.
     """
@@ -174,9 +175,9 @@ async def test_status_instance_needs_no_permission_to_list(server):
     assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2}
 
 
-async def test_status_write_in_flight_can_be_set_back(server):
-    """When a reconcile writes back the status that it originally read while its own patch of `status.size` is still in
-    flight, the size should be restored, and another client's change to a different field should be kept.
+async def test_writing_the_original_status_undoes_a_patch_still_in_flight(server):
+    """When a reconcile patches `status.size` and, without waiting for the response, writes back the status that it
+    originally read, the original size should be restored. Another client's change to a different field should be kept.
     """
 
     async def act(site, context):
@@ -203,9 +204,10 @@ async def test_scale_can_be_set_back(server):
     assert server.objects(DEPLOYMENTS)[0]["spec"] == {"replicas": 3}
 
 
-async def test_skipped_write_can_be_set_back(server):
-    """When a patch to `size: 2` is skipped because another client already set that value, writing back the spec that
-    the reconcile originally read should still restore the old size, and keep that client's other edit.
+async def test_writing_the_original_spec_undoes_a_patch_that_was_a_noop(server):
+    """When a reconcile patches `spec.size` and then writes back the spec that it originally read, the original size
+    should be restored, even if the first patch was a no-op. Here another client had already set that size and a new
+    `spec.weight`, which should be kept.
     """
 
     async def act(site, context):
@@ -218,9 +220,10 @@ async def test_skipped_write_can_be_set_back(server):
     assert [json.loads(one.body)["spec"]["size"] for one in server.requests if one.verb == "patch"] == [INITIAL["size"]]
 
 
-async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
-    """When the reconcile's apply removes one spec field and another client removes a second, a patch with the spec
-    instance that was read earlier should restore only the first field.
+async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_removed(server):
+    """When a reconcile writes back a typed spec that it read earlier, `Context.patch` should undo only that reconcile's
+    changes. A field removed by the reconcile's apply should return, while a field removed by another client should stay
+    removed.
     """
 
     async def act(_, context):
@@ -235,8 +238,9 @@ async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
 
 
 async def test_list_items_keep_the_latest_undeclared_fields(server):
-    """When a write's response shows that another client changed a container's `args`, which the model does not declare,
-    a later patch of that container's image should keep the new `args`.
+    """When a reconcile patches a container's image through a Python class that has no `args` attribute, `Context.patch`
+    should keep the latest known `args`. Here another client has changed them, as the response to an earlier status
+    write showed.
     """
 
     async def act(site, context):
@@ -251,7 +255,7 @@ async def test_list_items_keep_the_latest_undeclared_fields(server):
 
 @pytest.mark.parametrize("replace", [True, False])
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
-async def test_conditions_that_are_passed_on_are_kept(server, replace, stored):
+async def test_writing_an_earlier_status_keeps_a_condition_set_in_between(server, replace, stored):
     """When a reconcile sets the Ready condition and then writes an edited copy of the status that it read earlier,
     `patch_status` should keep Ready, even with `replace=True`.
     """
@@ -270,8 +274,8 @@ async def test_conditions_that_are_passed_on_are_kept(server, replace, stored):
 
 @pytest.mark.parametrize("name", ["a", "b"])
 async def test_retried_reconcile_sends_the_same_patch(server, name):
-    """When a patch with an edited model instance gets a 503, the retried reconcile should again send only the edited
-    field, and none of the model's defaults.
+    """When a reconcile changes one field of a spec parsed into an attrs class and its patch gets a 503, the retried
+    reconcile should again send only that field. None of the class's defaults should be sent.
     """
     create(server, {"size": 1})
     server.create(WEBSITES, website("b"))
@@ -290,9 +294,10 @@ async def test_retried_reconcile_sends_the_same_patch(server, name):
     assert sent == [{"size": 2}] * 2
 
 
-async def test_only_the_fields_of_a_failed_write_are_set_back(server):
-    """When a patch of `spec.size` gets a 503 and so may have been stored, writing back the spec that was originally
-    read should restore the size, and keep another client's change to a different field.
+async def test_writing_the_original_spec_undoes_only_the_fields_of_a_failed_patch(server):
+    """When a reconcile gets a 503 for a patch of `spec.size` and then writes back the spec that it originally read,
+    `Context.patch` should restore only the size. The failed patch may have been stored, but another client's change to
+    a different field must be kept.
     """
 
     async def act(site, context):
@@ -310,8 +315,9 @@ async def test_only_the_fields_of_a_failed_write_are_set_back(server):
 
 @pytest.mark.parametrize("key", ["allowedCidrs", "allowedCIDRs", "allowed_cidrs", "allowed-cidrs"])
 async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
-    """When a dict patch has a list of model instances under the key that the stored object uses, such as `allowedCIDRs`
-    or `allowed_cidrs`, the items should keep the stored fields that their class does not declare.
+    """When a patch contains a list of attrs instances, each item should keep the stored fields that its class does not
+    declare. To do so, `Context.patch` must find the stored list however its JSON key is spelled, such as `allowedCIDRs`
+    or `allowed_cidrs`.
     """
     spec = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
 
@@ -323,9 +329,10 @@ async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
     assert found["spec"] == {key: [WEB | {"image": "web:2"}]}
 
 
-async def test_instance_is_compared_through_its_own_model(server):
-    """When the informer's model class has only metadata and `Context.get` reads a Deployment with a class that also has
-    containers, patching a container's image should keep the container fields that neither class declares.
+async def test_patch_keeps_undeclared_fields_if_the_informer_uses_another_class(server):
+    """When a reconcile reads a Deployment into an attrs class and patches a container's image, the container should
+    keep the fields that the class does not declare. This holds even if the Deployment informer uses a different class
+    that has only metadata.
     """
     create_deployment(server, containers=[WEB])
     spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
@@ -349,7 +356,7 @@ def only_metadata(obj: KubeObject) -> KubeObject:
 
 @pytest.mark.parametrize("name", ["a", "b"])
 @pytest.mark.parametrize("change", ["condition", "removal"])
-async def test_result_of_decode_is_not_the_whole_object(server, name, change):
+async def test_status_patch_keeps_stored_fields_that_the_cache_strips(server, name, change):
     """When an informer's `decode` function strips the status from cached objects, setting a condition or removing a
     status field should take one write, and keep the rest of the stored status.
     """
@@ -374,9 +381,9 @@ async def test_result_of_decode_is_not_the_whole_object(server, name, change):
     assert len(writes(server)) == 1
 
 
-async def test_get_or_create_does_not_return_a_result_of_decode(server):
-    """When an informer's `decode` function strips a ConfigMap's data from the cache, `get_or_create` should still
-    return the ConfigMap with its data, write nothing, and need only the informer's RBAC permissions.
+async def test_get_or_create_returns_data_that_the_cache_strips(server):
+    """When an informer's `decode` function strips a ConfigMap's data from the cache, `Context.get_or_create` should
+    still return the ConfigMap with its data. This should work without the RBAC verbs `get` and `patch`.
     """
     server.forbid(CONFIG_MAPS, "get", "patch")
     create(server, {})
@@ -391,9 +398,10 @@ async def test_get_or_create_does_not_return_a_result_of_decode(server):
 
 
 @pytest.mark.parametrize("options", [{"metadata_only": True}, {"decode": only_metadata}], ids=["metadata", "decode"])
-async def test_exact_accepts_a_field_that_the_cache_omits(server, options):
-    """When the cache omits the spec and no other client writes, `patch(exact=True)` of the spec should succeed after
-    the reconcile's own status write.
+async def test_spec_missing_from_the_cache_causes_no_false_conflict(server, options):
+    """When a controller caches only metadata, and a reconcile writes the status and then patches the spec with
+    optimistic concurrency (`exact=True`), the patch should succeed. The spec in the status write's response must not be
+    mistaken for another client's edit.
     """
     create(server, {"size": 1})
 
@@ -408,7 +416,9 @@ async def test_exact_accepts_a_field_that_the_cache_omits(server, options):
 
 
 async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
-    """When a JSON Patch replaces a map with what `decode` has left of it, it should remove the other keys."""
+    """When an informer's `decode` function empties a ConfigMap's `data` in the cache, a JSON Patch that sets `data` to
+    `{}` should still clear it on the server. The patch only looks like a no-op.
+    """
     create(server, {})
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -423,8 +433,10 @@ async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
     assert not server.objects(CONFIG_MAPS)[0].get("data")
 
 
-async def test_cancelled_spec_patch_can_be_set_back(server):
-    """When the caller stops waiting for a patch and then patches the spec that it read, it should undo that patch."""
+async def test_writing_the_original_spec_undoes_a_patch_that_timed_out(server):
+    """When a reconcile stops waiting for a patch of `spec.size` and then writes back the spec that it originally read,
+    the object should end up with its original size.
+    """
 
     async def act(site, context):
         edit(server, spec={"weight": 2})
@@ -440,8 +452,10 @@ async def test_cancelled_spec_patch_can_be_set_back(server):
     ]
 
 
-async def test_gathered_spec_patches_keep_both_changes(server):
-    """When concurrent patches change different fields in copies of one spec, neither should undo the other."""
+async def test_concurrent_spec_patches_keep_both_changes(server):
+    """When concurrent `Context.patch` calls each pass the whole typed spec, one with a new `size` and another with a
+    new `weight`, the object should end up with both changes.
+    """
 
     async def act(site, context):
         copies = [evolve(site.spec, size=2), evolve(site.spec, weight=2), site.spec]

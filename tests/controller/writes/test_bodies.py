@@ -176,7 +176,9 @@ async def test_utc_suffix_of_each_write_method_is_stable(server, call, zone):
 
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_kubernetes_client_model_can_be_applied(server, package):
-    """When the body is a V1ConfigMap of a supported Kubernetes client, it should be applied."""
+    """When `Context.apply` is given a `V1ConfigMap` from a supported Kubernetes Python client instead of a dict, it
+    should create that ConfigMap.
+    """
     client = importlib.import_module(f"{package}.client")
     body = client.V1ConfigMap(metadata=client.V1ObjectMeta(name="c"), binary_data={"a": "/w=="})
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, body))
@@ -184,15 +186,18 @@ async def test_kubernetes_client_model_can_be_applied(server, package):
 
 
 async def test_pydantic_model_is_written_with_its_aliases(server):
-    """When a value is a pydantic model, it should be written under its aliases."""
+    """When a manifest contains a pydantic model, `Context.apply` should use the model's field aliases as JSON keys,
+    such as `maxWait` for `max_wait`.
+    """
     pydantic = pytest.importorskip("pydantic")
     model = pydantic.create_model("Spec", max_wait=(Duration, pydantic.Field(alias="maxWait")))
     assert await write(server, "apply", model(maxWait="10m")) == {"maxWait": "10m0s"}
 
 
 async def test_empty_metadata_fields_are_not_written(server):
-    """When a body has a `Metadata` instance that sets only labels or a name, its empty defaults should be ignored: a
-    patch should keep the stored finalizers, and an apply should still add the owner reference.
+    """When a reconcile writes metadata as `Metadata(labels=...)` or `Metadata(name=...)`, the empty defaults of the
+    other attributes should be ignored. A patch should therefore keep the stored finalizers, and an applied ConfigMap
+    should still be owned by the reconciled object.
     """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
 
@@ -225,8 +230,9 @@ NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
     ],
 )
 async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call, value, stored, warning, caplog):
-    """When a body has a value that Go programs cannot parse, such as a datetime without a time zone, it should still be
-    sent for backward compatibility, with one warning that names the field and the problem.
+    """When `Context.apply` or `Context.patch_status` is given a value that Go programs cannot parse, such as a naive
+    datetime, it should still send the value for backward compatibility. One warning should name the field and the
+    problem.
     """
     assert await write(server, call, value, times=3) == stored
     (text,) = warnings(caplog)
@@ -245,14 +251,18 @@ async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call,
     ],
 )
 async def test_unencodable_value_raises_type_error_with_its_path(server, call, value, error):
-    """When a value cannot be written, a TypeError should name its field, and nothing should be sent."""
+    """When a patch or apply contains a value that cannot be encoded as Kubernetes JSON, such as a complex number, the
+    call should raise a TypeError naming the field, and write nothing.
+    """
     with pytest.raises(TypeError, match=error):
         await write(server, call, value)
     assert writes(server) == []
 
 
 async def test_circular_body_raises_value_error(server):
-    """When a body contains itself, a ValueError should say so."""
+    """When `Context.patch` is given a patch with a list that contains itself, it should raise a ValueError that reports
+    a circular reference.
+    """
     endless = []
     endless.append(endless)
     with pytest.raises(ValueError, match="circular reference"):

@@ -21,7 +21,9 @@ def site(server):
 
 
 async def test_cancelled_write_logs_no_warning(server, caplog):
-    """When a write in flight is cancelled, as after the loss of the Lease, asyncio should have nothing to log."""
+    """When a `Context.patch` in flight is cancelled, as happens when the leader loses its Lease, the call should end as
+    cancelled without any warning or error in the log.
+    """
     outcomes = []
 
     async def reconcile(_, context):

@@ -58,7 +58,9 @@ def stored_despite(server, answer, *, seen=True):
 
 
 async def test_generate_name_creates_an_owned_object_per_call(server, site):
-    """When the body has generateName, each call should create another object that the reconciled object controls."""
+    """When `Context.create` is called twice with the same `generateName` manifest, it should create two objects with
+    the reconciled object as their controller.
+    """
     async with stepping(server) as step:
         made = await step(lambda context: asyncio.gather(creating()(context), creating()(context)))
         assert step.requests == "create, create"
@@ -71,7 +73,9 @@ async def test_generate_name_creates_an_owned_object_per_call(server, site):
 
 
 async def test_generated_name_is_truncated_to_63_characters(server):
-    """When generateName is long, it should truncate the name to 63 characters, as the API server does."""
+    """When a manifest's `generateName` is too long, `Context.create` should generate a name of only 63 characters, as
+    the API server does.
+    """
     async with stepping(server) as step:
         assert len((await step(creating({"metadata": {"generateName": "c" * 100}}))).name) == 63
 
@@ -91,8 +95,8 @@ async def test_taken_name_raises_already_exists(server):
 
 
 async def test_adopt_false_accepts_an_object_created_without_an_owner(server):
-    """When `Context.create(owned=False)` has created a ConfigMap without an owner reference, `apply(adopt=False)`
-    should recognize it as the operator's own, and applying a label should keep its data.
+    """When `Context.create` has made a ConfigMap with no owner reference, an apply restricted to objects that the
+    operator created (`adopt=False`) should still accept it. Applying only a label should keep the ConfigMap's data.
     """
     async with stepping(server) as step:
         assert owners(await step(creating(config_map(), owned=False))) == []
@@ -120,7 +124,10 @@ async def test_invalid_body_raises_before_any_request(server, metadata, error, m
 
 @pytest.mark.parametrize("method", ["apply", "get_or_create"])
 async def test_apply_with_generate_name_suggests_create(server, method):
-    """When an apply has only generateName, the error should name context.create and context.wrote."""
+    """When `Context.apply` or `Context.get_or_create` is given a manifest with `generateName` but no name, it should
+    raise a ValueError that suggests `context.create`. The message should also mention `context.wrote`, which reports a
+    write made with another client.
+    """
     async with stepping(server) as step:
         with pytest.raises(ValueError, match=r"needs metadata.name.*context\.create.*context\.wrote"):
             await step(lambda context: getattr(context, method)(CONFIG_MAPS, GENERATED))
@@ -130,7 +137,9 @@ async def test_apply_with_generate_name_suggests_create(server, method):
 
 
 async def test_object_with_a_deleted_owner_is_not_created(server, site):
-    """When the body names an owner that is gone, the object should not be created."""
+    """When a manifest's only owner reference points to an object that no longer exists, `Context.create` should raise
+    409 and create nothing.
+    """
     gone = reference(site) | {"name": "gone", "uid": "1"}
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="409.*its owner Website gone"):
@@ -139,7 +148,9 @@ async def test_object_with_a_deleted_owner_is_not_created(server, site):
 
 
 async def test_forbidden_block_owner_deletion_is_omitted(server, caplog):
-    """When the server rejects blockOwnerDeletion, the object should be created without it."""
+    """When `Context.create` gets a 403 for setting `blockOwnerDeletion` in an owner reference, it should retry without
+    that flag and log one warning.
+    """
     server.faults.add(CREATE, faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion"))
     async with stepping(server) as step:
         made = await step(creating())
@@ -148,8 +159,8 @@ async def test_forbidden_block_owner_deletion_is_omitted(server, caplog):
 
 
 async def test_objects_created_by_a_finalizer_last_until_it_finishes(server):
-    """When a finalizer creates objects during a foreground deletion, they should be garbage collected only after it
-    finishes.
+    """When a finalizer's cleanup function creates dependents of an object in foreground deletion, those dependents
+    should be garbage collected only after the function returns.
     """
     collector, during = Collector(server, WEBSITES, CONFIG_MAPS), []
 
@@ -167,7 +178,9 @@ async def test_objects_created_by_a_finalizer_last_until_it_finishes(server):
 
 
 async def test_next_reconcile_sees_the_created_object(server):
-    """When the watch lags, the next reconcile should still find the object in the lister."""
+    """When a reconcile creates a ConfigMap and the watch event is delayed, the next reconcile should still find the
+    ConfigMap in the lister, and so create no duplicate.
+    """
     listers = []
 
     async def lag(exchange, proceed):
@@ -203,7 +216,9 @@ async def test_creating_the_same_body_in_every_reconcile_backs_off(server, caplo
 
 
 async def test_deletion_after_every_create_logs_one_warning(server, caplog):
-    """When another client deletes the object after each create, it should log one warning that says so."""
+    """When another client deletes a ConfigMap every time a reconcile creates it, the controller should log one warning
+    about the repeated deletions.
+    """
     after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), verb="create")
     async with stepping(server) as step:
         for _ in range(6):
@@ -304,8 +319,9 @@ async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_
 
 
 async def test_lost_response_after_a_collision_creates_no_duplicate(server):
-    """When the first name generated from generateName is taken, and the create with the second name is stored despite a
-    500, the retried `Context.create` should return that object and create no duplicate.
+    """When a create with `generateName` is stored despite a 500, a retry of `Context.create` should return the stored
+    object instead of creating a duplicate. This holds even if a name collision made the first call generate a second
+    name.
     """
     server.faults.add(CREATE, faults.status_answer(409, "AlreadyExists", "exists"))
     server.faults.add(CREATE, stored_despite(server, BROKEN))
@@ -334,8 +350,9 @@ async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reaso
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])
 async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(server, case):
-    """When a create with generateName was stored despite a 500, the next `Context.create` should make a second object
-    if the first is already cached or the body differs, because that call is not a retry.
+    """When a create with `generateName` is stored despite a 500, a later `Context.create` that is not a retry should
+    create a second object. A call is not a retry if its manifest differs, or if the reconcile could already see the
+    first object in the cache.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
     async with stepping(server, owning()) as step:
@@ -361,13 +378,15 @@ async def test_retry_returns_the_name_if_the_read_is_forbidden(server):
 
 
 async def test_name_takes_precedence_over_generate_name(server):
-    """When the body has both name and generateName, it should use the name, as the API server does."""
+    """When a manifest has both `name` and `generateName`, `Context.create` should use `name`, as the API server does."""
     async with stepping(server) as step:
         assert (await step(creating(config_map(generateName="other-")))).name == "c"
 
 
 async def test_taken_name_with_generate_name_is_not_retried(server):
-    """When the body has generateName and a name that is taken, it should raise at once despite the Retry-After."""
+    """When a manifest has both `generateName` and a `name` that is already taken, `Context.create` should raise 409
+    AlreadyExists without retrying, although the response has a Retry-After header.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="409 AlreadyExists") as caught:

@@ -38,7 +38,10 @@ def last_body(server):
     ],
 )
 async def test_micro_time_is_sent_with_six_fractional_digits(server, resource, content, expected):
-    """When a field is a MicroTime, a whole second should be sent with six fractional digits, and no other field be added."""
+    """When `Context.apply` writes a datetime to a MicroTime field, such as a Lease's `renewTime`, it should send six
+    fractional digits even for a whole second. MicroTime fields that the manifest omits should not be added to the
+    request.
+    """
     create(server, {})
     await once(server, lambda _, context: context.apply(resource, {"metadata": {"name": "x"}} | content))
     assert {
@@ -50,8 +53,8 @@ async def test_micro_time_is_sent_with_six_fractional_digits(server, resource, c
     ("value", "mistake"), [(timedelta(minutes=10), "a timedelta"), (NOON.replace(tzinfo=None), "without a time zone")]
 )
 async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog, value, mistake):
-    """When a pydantic model in a patch has a timedelta or a datetime without a time zone, whose JSON Go cannot parse,
-    one warning should say which of the two it is.
+    """When a patch contains a pydantic model with a naive datetime or a timedelta, `Context.patch` should log one
+    warning that names the problem. Go programs cannot parse pydantic's JSON for these values.
     """
     create(server, {})
     spec = make("pydantic", value=(type(value), REQUIRED))(value=value)
@@ -61,8 +64,9 @@ async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog
 
 
 async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
-    """When a patch has a msgspec Struct with a timedelta, `Context.patch` should raise TypeError unless the Struct is
-    part of the informer's `model=`, which can parse the resulting "PT2S".
+    """When a patch contains a msgspec Struct with a timedelta, `Context.patch` should raise TypeError, unless the
+    informer also parses objects with that Struct (`model=`). msgspec writes durations like "PT2S", which the Struct can
+    read back but Go cannot.
     """
     create(server, {"wait": "PT1S"})
     spec = make("msgspec", wait=(timedelta, REQUIRED))
@@ -77,8 +81,8 @@ async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
 
 @pytest.mark.parametrize("has_model", [True, False])
 async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, has_model):
-    """When `Context.apply` writes a msgspec Struct with a field set to None, it should omit the field if the
-    controller's informer has `model=`, and send null otherwise.
+    """When a controller has opted in to typed objects with its informer's `model=`, `Context.apply` should omit a
+    msgspec Struct field that is None. In an untyped controller, it should send null, as msgspec itself does.
     """
     create(server, {})
     body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
@@ -91,8 +95,9 @@ async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, ha
 
 
 async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
-    """When a reconcile empties `finalizers` in its object's `Metadata` and patches with it, the stored finalizers
-    should be removed. A newly built `Metadata` for `spec.template` should not write `finalizers: []`.
+    """When a reconcile passes `Context.patch` a copy of its object's `Metadata` with `finalizers` emptied, the stored
+    finalizers should be removed. In contrast, a new `Metadata` in `spec.template` is empty only by default, and should
+    not write `finalizers: []`.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -137,8 +142,8 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
 async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, case):
-    """When `Context.patch` gets a typed object with `spec=None`, it should remove the stored spec only if that typed
-    object was read from the target or has the target's UID. Here, the class holds its metadata as a dict.
+    """When `Context.patch` is given an attrs instance with `spec=None`, it should remove the stored spec only if that
+    instance was read from the reconciled object or has the same UID. In any other instance, None just means "not set".
     """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -155,8 +160,9 @@ async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, c
 
 
 async def test_singleton_patch_with_a_new_instance_removes_nothing(server):
-    """When a singleton (a reconcile loop that is tied to no object) patches a Website with a newly constructed model
-    instance, the patch should use camelCase keys and keep the other spec fields and the finalizers.
+    """When a singleton (a reconcile loop that is tied to no object) patches a custom resource with a new attrs instance
+    that sets only `max_replicas`, only `spec.maxReplicas` should change. The finalizers and the rest of the spec should
+    be kept.
     """
     create(server, {"size": 1}, finalizers=["a.test/f"])
     server.create(WEBSITES, website("b", MaxReplicas=9))
@@ -200,8 +206,8 @@ async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, targ
 
 
 async def test_key_spelling_is_not_learned_from_another_custom_object(server):
-    """When only an unrelated Website has the key `MaxReplicas`, applying a ConfigMap should still write the attribute
-    `max_replicas` as `maxReplicas`.
+    """When `Context.apply` writes an attrs attribute `max_replicas`, it should use the JSON key `maxReplicas`, even if
+    the same class has parsed an unrelated object that spells the key `MaxReplicas`.
     """
     create(server, {})
     server.create(WEBSITES, website("b", MaxReplicas="9"))
@@ -212,8 +218,8 @@ async def test_key_spelling_is_not_learned_from_another_custom_object(server):
 
 
 async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
-    """When a patch adds a one-word attribute such as `size`, or `min_replicas` while another object has `minReplicas`,
-    the log should not say that the JSON key was guessed.
+    """When a Python attribute's JSON key is unambiguous, `Context.patch` should not log that it had to guess the key's
+    spelling. Examples are the single word `size`, and `min_replicas` if another object already has `minReplicas`.
     """
     create(server, {})
     server.create(WEBSITES, website("b", minReplicas=1))
@@ -225,7 +231,9 @@ async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
 
 
 async def test_unset_attribute_is_omitted(server):
-    """When an attribute of a plain dataclass is msgspec.UNSET, it should omit only that attribute."""
+    """When a patch contains a dataclass with one attribute set to `msgspec.UNSET`, `Context.patch` should leave that
+    attribute out and write the others.
+    """
     create(server, {})
     spec = make("dataclass", first=(Any, None), second=(int, 2))(first=msgspec.UNSET)
     await once(server, lambda _, context: context.patch({"spec": spec}))
@@ -233,8 +241,9 @@ async def test_unset_attribute_is_omitted(server):
 
 
 async def test_mixed_owner_references_all_get_an_api_version(server):
-    """When an applied ownerReferences list has a plain dict followed by a reference copied from a typed object's
-    `Metadata`, both references should be stored with their apiVersion.
+    """When an applied ownerReferences list mixes a plain dict with an `OwnerReference` instance read from another
+    object, both should be stored with an apiVersion. That class has no such attribute, so `Context.apply` fills it in
+    from the stored reference.
     """
     create(server, {}, ownerReferences=[OWNER])
     first = OWNER | {"name": "m", "uid": "2"}
@@ -248,7 +257,9 @@ async def test_mixed_owner_references_all_get_an_api_version(server):
 
 
 async def test_array_like_struct_is_written_as_a_list(server):
-    """When a Struct has array_like=True and no tag, it should be written as the list of its values."""
+    """When a patch contains an untagged msgspec Struct with `array_like=True`, `Context.patch` should write it as a
+    JSON array of its values.
+    """
     create(server, {})
     pair = msgspec.defstruct("Pair", [("a", int), ("b", int)], array_like=True)(1, 2)
     await once(server, lambda _, context: context.patch({"spec": {"pair": pair}}))
@@ -274,8 +285,8 @@ async def test_unknown_type_falls_back_to_the_client_serializer(server):
 
 
 async def test_unset_default_overwrites_nothing_with_a_metadata_cache(server):
-    """When only metadata is cached and a patch has a pydantic instance with a field left unset, that field's default
-    should not overwrite the stored value.
+    """When a ConfigMap's data is patched with a pydantic model, the default of an unset field should not overwrite the
+    stored value. This holds even with a metadata-only cache, which has no stored value to compare with.
     """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}})
@@ -309,8 +320,8 @@ def watching(resource, model):
 
 
 async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
-    """When a status instance leaves a duration at its default of one minute and the stored value is "60s",
-    `patch_status` should keep "60s" and not warn that it differs from the default.
+    """When `Context.patch_status` is given a pydantic model whose unset duration defaults to one minute, it should keep
+    the stored "60s". The two durations are equal, so it should not warn that the stored value differs from the default.
     """
     status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
     create(server, {})
@@ -321,7 +332,9 @@ async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
 
 
 async def test_dict_owner_reference_without_api_version_is_rejected(server):
-    """When a body of plain dicts has an owner reference without apiVersion, it should be rejected and not completed."""
+    """When a manifest has an owner reference written as a plain dict without apiVersion, `Context.apply` should raise
+    ValueError instead of filling in the apiVersion.
+    """
     create(server, {}, ownerReferences=[OWNER])
     body = {"metadata": {"name": "c", "ownerReferences": [{key: OWNER[key] for key in ("kind", "name", "uid")}]}}
     with pytest.raises(ValueError, match="an owner reference must be a dict with apiVersion"):
@@ -345,8 +358,8 @@ async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
 
 
 async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
-    """When two informers read one resource with different models, a patch with a spec instance of the second model
-    should write only the changed field, and add none of the defaults.
+    """When `Context.patch` is given an attrs spec in which only `size` has changed, it should write none of the class's
+    defaults. This holds even if the resource has two informers and only the second parses objects with that class.
     """
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0), paused=(bool, False))
@@ -372,8 +385,9 @@ async def test_patch_can_mix_dict_metadata_with_an_instance(server):
 
 
 async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
-    """When the finalizer of an invalid (quarantined) Website applies an instance with `max_replicas`, the JSON key
-    should fall back to `maxReplicas`, although another Website has `MaxReplicas`.
+    """When a finalizer's cleanup function applies an attrs attribute `max_replicas` while the terminating object is
+    quarantined as invalid, the JSON key should default to `maxReplicas`. The spelling `MaxReplicas` in an unrelated
+    object should not be copied.
     """
     create(server, {"wait": "x"}, finalizers=["a.test/f"])
     server.delete(WEBSITES, "a", namespace="shop")
@@ -393,8 +407,9 @@ async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
 
 
 async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
-    """When a reconcile applies an edited, typed copy of a cached ConfigMap from another namespace, it should write the
-    edited field, and not add fields that only have their class's default.
+    """When a manifest has a cached ConfigMap's UID and gives the data as an attrs instance, `Context.apply` should
+    write the changed field without adding the class's defaults. This holds even outside the reconciled object's
+    namespace.
     """
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
@@ -406,8 +421,8 @@ async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
 
 
 async def test_second_patch_adds_no_default_while_the_cache_lags(server):
-    """When a reconcile patches an object with model instances twice and the cache has not seen the first patch, the
-    second should still write only the changed field, and add none of the model's defaults.
+    """When a reconcile patches one ConfigMap key twice, passing the data as an attrs instance, neither patch should add
+    the class's defaults for other keys. This holds even if the cache has not seen the first patch.
     """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})

@@ -33,7 +33,9 @@ def counts(server):
 
 
 async def test_repeated_event_increments_the_count_across_restarts(server):
-    """When an Event repeats, also after a restart, it should be one object that is named after its subject and counts up."""
+    """When an operator records the same Event repeatedly, even across its own restarts, it should increment `count` on
+    a single Event object. That Event's name should start with the involved object's name.
+    """
     for expected in (3, 6):
         async with stepping(server) as step:
             for _ in range(3):
@@ -43,7 +45,9 @@ async def test_repeated_event_increments_the_count_across_restarts(server):
 
 
 async def test_expired_event_is_recreated_with_a_count_of_one(server):
-    """When the server has deleted an Event that then repeats, it should be created again and count from one."""
+    """When an Event has expired on the API server and the operator records it again, the operator should create a new
+    Event with `count: 1`.
+    """
     async with stepping(server) as step:
         await step(saying("hello", "hello"))
         server.delete(EVENTS, server.objects(EVENTS)[0]["metadata"]["name"], namespace="shop")
@@ -65,7 +69,9 @@ async def test_event_that_expires_after_already_exists_is_still_written(server):
 
 @pytest.mark.parametrize(("message", "is_cut"), [("é" * 500, False), ("x" * 1001, True), ("é" * 501, True)])
 async def test_message_is_truncated_to_1000_bytes(server, message, is_cut):
-    """When a message has more than 1,000 bytes, it should be cut to fit. A shorter one should stay as it is."""
+    """When an Event's message is longer than 1,000 bytes in UTF-8, `Context.event` should truncate it to that limit. A
+    message that fits should be sent unchanged.
+    """
     async with stepping(server) as step:
         await step(saying(message))
     written = server.objects(EVENTS)[0]["message"]
@@ -93,7 +99,9 @@ async def test_events_are_rate_limited_per_object_uid(server):
     ("answer", "cause"), [(BROKEN, "events: broken"), (faults.Answer(201, "<p>"), "too: DecodeError")]
 )
 async def test_failed_event_writes_log_one_warning(server, caplog, answer, cause):
-    """When Events fail, one warning should give the server's error, or only the type of any other exception."""
+    """When requests to create Events keep failing, the operator should log one warning with the cause. For a 500 that
+    is the server's message, and for an unparsable response it is only the exception's type.
+    """
     server.faults.add(match("create", EVENTS), answer, times=None)
     async with stepping(server) as step:
         await step(saying("one", "two"))
@@ -102,7 +110,9 @@ async def test_failed_event_writes_log_one_warning(server, caplog, answer, cause
 
 
 async def test_new_event_is_sent_as_application_json(server):
-    """When an Event is created, it should be sent as plain JSON, because a real server rejects a POST of a patch."""
+    """When the operator creates an Event, it should send `Content-Type: application/json`. Most of its other writes are
+    patches, whose content types a real API server rejects in a POST.
+    """
     async with stepping(server) as step:
         await step(saying("hello"))
     assert [one.headers["content-type"] for one in server.requests if one.plural == "events"] == ["application/json"]
@@ -154,8 +164,8 @@ async def test_quarantine_event_omits_an_overlong_fix_command(server):
 
 @pytest.mark.parametrize("warning", [False, True])
 async def test_routine_events_do_not_suppress_the_unreadable_warning(server, warning):
-    """When an object has used up its Event rate limit and then becomes invalid, it should still get the `Unreadable`
-    Event.
+    """When an object has used up its Event rate limit and then fails validation, the controller should still report the
+    failure in an Event with the reason `Unreadable`.
     """
 
     async def reconcile(_site, context):
@@ -171,7 +181,9 @@ async def test_routine_events_do_not_suppress_the_unreadable_warning(server, war
 
 @pytest.mark.parametrize("processes", [[[False, True, False]], [[False], [True], [False]]], ids=["one", "restarts"])
 async def test_event_that_repeats_as_a_warning_becomes_a_warning(server, processes):
-    """When a Normal Event is repeated as a Warning, it should become a Warning and stay one."""
+    """When the same Event is recorded as Normal, then as Warning and then as Normal again, the API server should end up
+    with one Event of type Warning and count 3.
+    """
     for occurrences in processes:
         async with stepping(server) as step:
             for warning in occurrences:

@@ -92,8 +92,8 @@ async def test_noop_write_yields_to_the_event_loop(server):
 
 
 async def test_apparent_noop_waits_for_a_write_in_flight(server):
-    """When the phase is Done and a reconcile concurrently patches it to Working and back to Done, the second patch
-    should be sent after the first, and not skipped as a no-op.
+    """When a patch of `status.phase` from Done to Working is still in flight, a second patch back to Done should be
+    sent after it, and not skipped as a no-op.
     """
 
     async def reconcile(obj, context):
@@ -107,7 +107,9 @@ async def test_apparent_noop_waits_for_a_write_in_flight(server):
 
 
 async def test_apply_of_string_data_corrects_drift(server):
-    """When a user changes a Secret key that was applied as stringData, it should be restored."""
+    """When a reconcile applies a Secret with `stringData` and a user then changes one of those values, the next
+    `Context.apply` should restore the value.
+    """
     server.add_resource(SECRETS)
 
     async def reconcile(_, context):
@@ -157,7 +159,9 @@ FIGHTS = {
 @pytest.mark.long
 @pytest.mark.parametrize(("write", "name", "undo", "text"), FIGHTS.values(), ids=FIGHTS)
 async def test_fight_backs_off_to_one_reconcile_a_minute(server, caplog, write, name, undo, text):
-    """When another client reverts every write, it should back off to one reconcile a minute and warn once."""
+    """When another client reverts every write that a controller makes, the controller should back off to one reconcile
+    a minute and warn once.
+    """
     undoing(server, undo, name)
     times = []
 
@@ -175,7 +179,9 @@ async def test_fight_backs_off_to_one_reconcile_a_minute(server, caplog, write, 
 
 
 @pytest.mark.parametrize(("write", "name", "undo", "_text"), FIGHTS.values(), ids=FIGHTS)
-async def test_fight_backoff_false_leaves_only_the_rate_limit(server, caplog, write, name, undo, _text):
+async def test_reverted_writes_repeat_at_the_rate_limit_if_backoff_is_disabled(
+    server, caplog, write, name, undo, _text
+):
     """When a controller has `fight_backoff=False` and another client reverts every write, the controller should keep
     rewriting at its rate limit of about 20 reconciles a second, and log nothing.
     """
@@ -212,9 +218,9 @@ async def test_repeated_creates_are_slowed_only_with_fight_backoff(server, caplo
 
 
 @pytest.mark.parametrize("data", [lambda name: {name: "1"}, lambda name: {"last": name}], ids=["fields", "values"])
-async def test_fight_between_two_keys_backs_off_and_suggests_shared(server, caplog, data):
-    """When the reconciles of two Websites keep overwriting each other's apply to one ConfigMap, the controller should
-    back off, and its warnings should suggest `shared=True` (one field manager per Website).
+async def test_reconciles_that_overwrite_each_other_back_off_and_warn(server, caplog, data):
+    """When the reconciles of two objects keep overwriting each other's apply to one ConfigMap, the controller should
+    back off. Its warnings should suggest `shared=True` (one field manager per reconciled object).
     """
     server.create(WEBSITES, website("b"))
 
@@ -231,9 +237,10 @@ async def test_fight_between_two_keys_backs_off_and_suggests_shared(server, capl
     assert ["shared=True" in line for line in caplog.messages] == [True, True]
 
 
-async def test_backoff_delays_no_edit_deletion_or_other_key(server):
-    """When a Website's reconciles are backing off because another client reverts their writes, the only worker should
-    stay free for other Websites, and a spec edit or deletion of that Website should be handled at once.
+async def test_backoff_does_not_delay_spec_edits_deletions_or_other_objects(server):
+    """When a controller backs off from one object because another client keeps reverting the controller's writes, it
+    should still handle that object's spec edit or deletion at once. Other objects should not be delayed either, even
+    with a single worker.
     """
     undoing(server, change_back)
     seen = []
@@ -262,8 +269,8 @@ async def test_backoff_delays_no_edit_deletion_or_other_key(server):
 
 
 async def test_spec_edits_and_occasional_drift_are_not_a_fight(server, caplog):
-    """When every spec edit makes the reconcile write the phases Working and Done, or drift is corrected every 70 s, the
-    controller should not warn that another client is reverting its writes.
+    """When a controller repeats the same status writes after every spec edit, it should not warn that another client is
+    reverting its writes. Nor should it warn if it corrects drift less often than once a minute.
     """
 
     async def reconcile(obj, context):
@@ -283,7 +290,9 @@ async def test_spec_edits_and_occasional_drift_are_not_a_fight(server, caplog):
 
 
 async def test_hot_loop_is_limited_to_twenty_reconciles_a_second(server):
-    """When each reconcile triggers the next by writing a new value, it should reconcile at most 20 times a second."""
+    """When each reconcile of an object triggers the next by writing a new status value, the controller should reconcile
+    that object at most 20 times a second.
+    """
     times = []
 
     async def reconcile(_, context):
@@ -311,8 +320,9 @@ LOOPS = {
 
 @pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
 async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, write, text):
-    """When every reconcile triggers the next by writing a new value, the controller should not back off. It should log
-    one warning for all objects, which names the field and suggests the update filter `changed=`.
+    """When every reconcile triggers the next by writing a new value to a field, the controller should warn once, even
+    if several objects loop. The warning should name that field and suggest the update filter `changed=`. No write is
+    being reverted, so there should be no backoff.
     """
     server.create(WEBSITES, website("b"))
 
@@ -346,8 +356,8 @@ def applying(body=None, **options):
 
 
 async def test_reverts_of_the_reconciled_spec_do_not_end_the_backoff(server, caplog):
-    """When another client keeps reverting the reconcile's patch of its own object's spec, the controller should warn
-    once and keep backing off, although a spec edit normally ends the backoff.
+    """When a controller patches the reconciled object's spec and another client keeps reverting the change, the
+    controller should back off and warn once. Unlike ordinary spec edits, these reverts should not end the backoff.
     """
     after_writes(server, lambda: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"), name="a")
 

@@ -27,8 +27,8 @@ def test_spec_revision_follows_the_generation_or_the_content():
 
 
 def test_metadata_cache_reports_content_changes_by_top_level_field():
-    """When only an object's metadata is known from before a write, `changed_fields` should report a changed label by
-    its full path, and other content only by its top-level field, such as `data`.
+    """When `changed_fields` lists what a write changed and the old object is only a PartialObjectMetadata, it should
+    report a change to `data.a` as just `data`. A changed label should still get its full path.
     """
     before = state(1, {"labels": {"a": "old"}}, kind="PartialObjectMetadata")
     body = {"metadata": {"labels": {"a": "new"}}, "data": {"a": "b"}}
@@ -48,7 +48,7 @@ def test_removed_map_or_resized_list_is_reported_as_a_whole(body, before, after)
 
 
 def test_kubectl_command_omits_the_version_of_a_core_resource():
-    """When the warning about reverted writes suggests a kubectl command for a core resource, it should say `configmaps`
-    and not `configmaps.v1`, because kubectl would take "v1" for an API group.
+    """When a controller warns that another client keeps deleting a ConfigMap, the warning should suggest `kubectl get
+    configmaps` and not `configmaps.v1`, because kubectl would take "v1" for an API group.
     """
     assert "kubectl get configmaps --field-selector" in WriteFight.deleted_again(CONFIG_MAPS, "shop/c").description

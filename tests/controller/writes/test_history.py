@@ -25,9 +25,9 @@ async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
     assert (history.add(write_id, WriteRecord(1, "uid")) is not None) == is_repeat
 
 
-async def test_short_fights_do_not_add_up(server, caplog):
-    """When another client deletes an applied ConfigMap twice in a row every two minutes, the controller should not add
-    these episodes up to a warning about reverted writes.
+async def test_brief_bursts_of_reverted_writes_minutes_apart_log_no_warning(server, caplog):
+    """When another client deletes an applied ConfigMap in bursts of two, with two quiet minutes between bursts, the
+    controller should not warn that its writes keep being reverted.
     """
     server.create(WEBSITES, website())
     async with stepping(server, owning()) as step:

@@ -95,8 +95,8 @@ async def test_emptied_fields_of_a_read_instance_are_removed(server, library, in
 
 
 async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
-    """When a pydantic status is patched, it should write the fields that were set or mutated, and keep the other stored
-    values.
+    """When `Context.patch_status` is given a pydantic model, it should write the fields that the caller set or mutated,
+    and keep the stored values of the other fields.
     """
 
     class Status(pydantic.BaseModel):
@@ -145,8 +145,10 @@ async def test_patch_of_a_read_spec_keeps_a_concurrent_edit(server, library):
 
 
 @pytest.mark.parametrize("other_client", [False, "just now", "later"])
-async def test_writing_the_read_spec_reverts_an_own_change(server, other_client):
-    """When a reconcile changes a value and then writes the spec that it read, it should restore the original value."""
+async def test_writing_the_original_spec_undoes_the_reconciles_earlier_patch(server, other_client):
+    """When a reconcile changes `spec.size` on the API server and then writes back the typed spec that it originally
+    read, `Context.patch` should restore the original size.
+    """
     create(server, {"size": 1})
 
     async def act(site, context):
@@ -166,8 +168,8 @@ async def test_writing_the_read_spec_reverts_an_own_change(server, other_client)
 
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_pydantic_serializers_and_secret_values_are_used(server, pydantic, call, caplog):
-    """When a pydantic model has serializers, aliases and secrets, it should store its JSON form with the secrets
-    unmasked.
+    """When `Context.patch` or `Context.apply` is given a pydantic model, it should use the model's serializers and
+    aliases, and send the real value of each `SecretStr` instead of asterisks.
     """
 
     class Spec(pydantic.BaseModel):
@@ -189,8 +191,8 @@ async def test_pydantic_serializers_and_secret_values_are_used(server, pydantic,
 
 
 async def test_binary_data_in_pydantic_is_base64_encoded(server, pydantic):
-    """When a patch has a pydantic instance with bytes that are not UTF-8, they should be written as base64, even though
-    its class is not any informer's `model=`.
+    """When a patch contains a pydantic model with bytes that are not UTF-8, `Context.patch` should write them as
+    base64, even if no informer parses objects with that class.
     """
     model = pydantic.create_model("Spec", data=(dict[str, bytes], ...), key=(pydantic.Base64Bytes, ...))
     create(server, {})
@@ -240,8 +242,8 @@ async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
 
 
 async def test_list_items_of_another_object_keep_undeclared_fields(server):
-    """When `patch_object` writes typed containers to an object other than the one being reconciled, the target's
-    containers should keep the stored fields that their class does not declare.
+    """When `Context.patch_object` writes a container through a Python class that declares only some container fields,
+    the other stored fields should be kept. Here the patched object is not the one being reconciled.
     """
     create(server, {"containers": [WEB]})
     server.create(WEBSITES, website("b", containers=[PROXY]))
@@ -252,8 +254,9 @@ async def test_list_items_of_another_object_keep_undeclared_fields(server):
 
 
 async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
-    """When a model's converter sorts the containers, a patch should keep each container's stored fields that the model
-    does not declare, such as `args`, with that same container.
+    """When an attrs converter reorders a spec's containers during parsing and the spec is then written back, each
+    container should keep its own stored fields. This includes fields such as `args`, which the Python class does not
+    declare.
     """
     create(server, {"containers": [WEB, PROXY]})
     container = make("attrs", image=(str, REQUIRED))
@@ -269,8 +272,8 @@ async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
 
 
 async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplog):
-    """When a reconcile renames a typed container, `Context.patch` should treat it as a new list item, and warn that
-    stored fields which its class does not declare, such as `args`, are lost.
+    """When a reconcile renames a container through a Python class that has no `args` attribute, `Context.patch` should
+    treat it as a new container, and warn that the stored `args` are lost.
     """
     create(server, {"containers": [WEB]})
 
@@ -286,8 +289,8 @@ async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplo
 
 @each_library
 async def test_items_of_a_non_model_class_replace_the_list_with_a_warning(server, library, caplog):
-    """When a patched list has items of a class that is not part of any informer's `model=`, the stored list should be
-    replaced, with a warning that names the lost fields, such as `args`.
+    """When a patch lists containers as instances of a class that no informer uses for parsing, `Context.patch` should
+    replace the stored list. It should warn that this drops fields which the class does not declare, such as `args`.
     """
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
@@ -297,8 +300,10 @@ async def test_items_of_a_non_model_class_replace_the_list_with_a_warning(server
     assert "spec.containers replaces an item that has args, which its class does not declare" in text
 
 
-async def test_a_dict_replaces_an_item(server):
-    """When a patch has a list of plain dicts, it should replace the stored items completely."""
+async def test_list_of_plain_dicts_replaces_the_stored_items_completely(server):
+    """When a patch lists containers as plain dicts instead of class instances, `Context.patch` should replace the
+    stored containers completely, dropping any fields that the dicts omit.
+    """
     create(server, {"containers": [WEB]})
     patch = {"metadata": Metadata(labels={"a": "b"}), "spec": {"containers": [{"name": "web", "image": "web:1"}]}}
     found = await run(server, with_containers("attrs")[0], lambda _, context: context.patch(patch))
@@ -342,8 +347,9 @@ async def test_timestamp_keeps_the_stored_microsecond_format(server):
     ],
 )
 async def test_key_spelling_of_another_object_is_not_copied(server, had, stored, is_guess, caplog):
-    """When a patch sets the attribute `max_replicas` and another object has the key `MaxReplicas`, the patch should use
-    the target's own key (camelCase or snake_case). If the target has none, it should use `maxReplicas` and warn.
+    """When `Context.patch` writes a dataclass attribute `max_replicas`, it should reuse the patched object's spelling
+    of that JSON key, and never copy `MaxReplicas` from an unrelated object. If the patched object lacks the key, it
+    should use `maxReplicas` and warn.
     """
     server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
     create(server, had)
@@ -356,8 +362,8 @@ async def test_key_spelling_of_another_object_is_not_copied(server, had, stored,
 
 
 async def test_key_that_no_object_has_is_logged_as_a_guess(server, caplog):
-    """When a patch sets the attribute `pg_hba` and no object has such a field yet, the log should say that the JSON key
-    `pgHba` is a guess.
+    """When `Context.patch` writes a dataclass attribute `pg_hba` and no existing object shows how its JSON key is
+    spelled, it should log that `pgHba` is a guess.
     """
     create(server, {})
     spec = make("dataclass", "Postgres", pg_hba=(str, ""))

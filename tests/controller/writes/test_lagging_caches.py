@@ -40,7 +40,9 @@ async def test_immediate_repeat_is_skipped_only_for_a_watched_object(server, opt
 
 
 async def test_apply_is_resent_after_the_cache_sees_a_deletion(server):
-    """When the cache has seen an applied object being deleted, it should send the same apply again."""
+    """When a reconcile applies a ConfigMap and the informer then sees its deletion, a second identical `Context.apply`
+    should be sent, and not skipped as a no-op.
+    """
 
     async def act(context):
         await context.apply(CONFIG_MAPS, config_map("d"), owned=False)
@@ -65,7 +67,7 @@ async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):
 
 async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
     """When each reconcile triggers the next by changing the spec and a label in turn, the controller should not warn of
-    a hot loop. It should warn once every reconcile changes the same field.
+    a hot loop. It should warn only after the reconciles start changing the same field every time.
     """
     steps = count()
 
@@ -86,8 +88,9 @@ async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
 
 @pytest.mark.parametrize("meanwhile", ["changed after the read", "deleted before the read"])
 async def test_repeated_patch_is_sent_if_its_noop_check_is_outdated(server, meanwhile):
-    """When only metadata is cached, a repeated patch first reads the object to detect a no-op. If the object was
-    deleted, or changes before that read's response arrives, the patch should be sent.
+    """When `Context.patch_object` reads a ConfigMap to check whether a patch is a no-op, and the ConfigMap changes
+    before the response arrives, it should send the patch. It should also send the patch if the read finds no ConfigMap,
+    so that the caller gets the server's 404.
     """
 
     async def interfere(exchange, proceed):

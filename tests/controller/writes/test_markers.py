@@ -69,9 +69,10 @@ VERBS = {
 
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
-async def test_marker_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
-    """When a user requests work by setting a label or annotation every 3.1 s and each reconcile clears it, the
-    controller should handle every request at once, without backing off or warning of reverted writes.
+async def test_label_or_annotation_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
+    """When a user sets a `refresh` label or annotation every 3.1 s and each reconcile clears it, the controller should
+    neither back off nor warn. Only a value that returns within 3 s counts as another client undoing the controller's
+    write.
     """
 
     async def reconcile(site, context):
@@ -102,9 +103,9 @@ async def test_annotation_restored_within_three_seconds_causes_a_backoff(server,
     assert "keeps repeating a write" in text
 
 
-async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
-    """When another client immediately restores an annotation that each reconcile removes, the controller should warn
-    that it keeps repeating a write, even if each reconcile takes 5 s.
+async def test_reverted_writes_are_detected_despite_slow_reconciles(server, caplog):
+    """When each reconcile removes an annotation and another client immediately restores it, the controller should log a
+    warning about the repeated write, even if each reconcile takes 5 s.
     """
     after_writes(server, lambda: edit(server), name="a")
     edit(server)
@@ -119,9 +120,9 @@ async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
     assert "keeps repeating a write" in text
 
 
-async def test_new_markers_do_not_prolong_the_fight_backoff(server):
-    """When users request work with an annotation that each reconcile removes, one immediate revert of that removal
-    starts a backoff. Further requests, 7 s apart, should not prolong the backoff.
+async def test_setting_an_annotation_again_does_not_prolong_a_backoff(server):
+    """When a controller is backing off because its removal of a `refresh` annotation was reverted once, a user who sets
+    that annotation every 7 s should not prolong the backoff.
     """
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
@@ -130,8 +131,9 @@ async def test_new_markers_do_not_prolong_the_fight_backoff(server):
 
 
 async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog):
-    """When another client keeps restoring an annotation that each reconcile removes, usually after 0.1 s but sometimes
-    after 4 s, the controller should keep backing off and warn only once.
+    """When each reconcile removes an annotation and another client keeps restoring it at once, the controller should
+    back off and warn once. An occasional restore that takes 4 s, and so looks like a user's new request, should not
+    reset the backoff.
     """
     delays = itertools.cycle([0.1] * 5 + [4])
     after_writes(server, lambda: asyncio.get_running_loop().call_later(next(delays), edit, server), name="a")
@@ -145,7 +147,9 @@ async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog)
 
 @pytest.mark.parametrize("seconds", [0, 4])
 async def test_reconcile_that_toggles_an_annotation_backs_off(server, caplog, seconds):
-    """When each reconcile changes an annotation back and forth, it should back off and warn."""
+    """When each reconcile triggers the next by setting an annotation to "working" and then back to "done", the
+    controller should back off and warn once.
+    """
 
     async def reconcile(_, context):
         await context.patch({"metadata": {"annotations": {"phase": "working"}}})
@@ -160,7 +164,10 @@ async def test_reconcile_that_toggles_an_annotation_backs_off(server, caplog, se
 
 
 async def test_stop_after_a_write_releases_the_informer(server):
-    """When the manager stops just after a write to the reconciled object, no timer should keep its informer alive."""
+    """When a `Manager` stops just after a reconcile has removed an annotation, Python should be able to garbage collect
+    the controller's informer. Such a write starts a timer that checks for a revert, and that timer must not keep the
+    informer alive.
+    """
     edit(server)
     async with operating(server, clear) as (manager, controller):
         await asyncio.sleep(1)
@@ -171,7 +178,7 @@ async def test_stop_after_a_write_releases_the_informer(server):
     assert (is_waiting(server), informer()) == (False, None)
 
 
-async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog):
+async def test_same_status_writes_for_each_refresh_request_cause_no_backoff(server, caplog):
     """When a user sets a `refresh` annotation every 10 s and each reconcile writes the phases Refreshing and Done, the
     controller should neither back off nor warn of repeated writes.
     """
@@ -188,9 +195,10 @@ async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog
     assert (any(waiting), warnings(caplog)) == (False, [])
 
 
-async def test_first_marker_after_a_restart_causes_no_backoff(server):
-    """When users request work with an annotation that each reconcile resets with an apply, the first request after an
-    operator restart should not be mistaken for a reverted write and cause a backoff.
+async def test_first_refresh_request_after_a_restart_causes_no_backoff(server):
+    """When an operator that applies the annotation `refresh: done` has restarted and a user changes that annotation to
+    request work, the controller should not back off. Backoff is meant only for a client that keeps undoing the
+    controller's writes.
     """
 
     async def reconcile(_, context):
@@ -212,9 +220,12 @@ OTHER_FIGHTS = {
 
 @pytest.mark.parametrize("requests", [False, True], ids=["alone", "between requests"])
 @pytest.mark.parametrize(("resource", "name", "template"), OTHER_FIGHTS.values(), ids=OTHER_FIGHTS)
-async def test_slow_revert_of_any_other_field_is_a_fight(server, caplog, resource, name, template, requests):
-    """When another client reverts a patched field every 20 s, the controller should warn that it keeps repeating a
-    write. Only the reconciled object's own labels and annotations, which users set to request work, are exempt.
+async def test_slow_reverts_of_spec_finalizers_or_other_objects_log_a_warning(
+    server, caplog, resource, name, template, requests
+):
+    """When another client reverts a controller's patch of a spec, of finalizers or of another object every 20 s, the
+    controller should warn about the repeated write. Such slow reverts are tolerated only in the reconciled object's
+    labels and annotations, which users set to request work.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     ours, theirs = (json.loads(json.dumps(template).replace("?", value)) for value in ("ours", "theirs"))

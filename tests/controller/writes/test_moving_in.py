@@ -102,8 +102,9 @@ async def test_taken_fields_missing_from_the_body_are_removed_once(server, site,
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
 )
 async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, controlled, options):
-    """When an object belongs to someone else (it has another controller, or `adopt=False` forbids adopting it),
-    `apply(take_fields_of=...)` should raise and leave the object and its managedFields unchanged.
+    """When `Context.apply` is asked to take over another field manager's fields in an object that it may not adopt, it
+    should raise ValueError and leave even managedFields unchanged. Here the object has another controller, or the
+    caller passed `adopt=False`.
     """
     other = reference(site, name="b", uid="other", controller=True)
     before = await made_by_old(server, ownerReferences=[other] * controlled)
@@ -113,8 +114,8 @@ async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, con
 
 
 async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
-    """When the Website being reconciled has been deleted, `apply(take_fields_of=...)` should raise before it takes over
-    another manager's fields in the ConfigMap.
+    """When the object being reconciled has been deleted, a `Context.apply` that would adopt a ConfigMap and take over
+    another field manager's fields should raise `ApiError` and leave the ConfigMap unchanged.
     """
     before = await made_by_old(server)
 
@@ -147,8 +148,9 @@ async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
 
 @whatever_is_kept
 async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup):
-    """When a manager listed in `take_fields_of` later adds a field, and the apply that would remove the field gets a
-    500, the retry should still remove it.
+    """When `Context.apply` takes over another field manager's fields (`take_fields_of=`), it should remove those that
+    its manifest omits, including one that is added later. If that apply gets a 500, the retry should still remove the
+    field.
     """
     async with operating(server, taking("test", adopt=False), setup):
         await asyncio.sleep(1)
@@ -159,8 +161,9 @@ async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup
 
 
 async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
-    """When `apply(take_fields_of=["test"])` removes a field of manager "test" and that manager keeps setting it again,
-    the controller should back off and warn once.
+    """When `Context.apply` keeps removing a field and another field manager keeps setting it again, the controller
+    should back off and warn once. The apply uses `take_fields_of=`, which takes over that manager's fields and removes
+    those that the manifest omits.
     """
     async with operating(server, taking("test"), owning()):
         for _ in range(300):
@@ -180,7 +183,10 @@ async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
     ],
 )
 async def test_invalid_take_fields_of_raises_before_any_write(server, options, error):
-    """When take_fields_of is not a list of strings or is combined with shared=True, it should raise and send nothing."""
+    """When `take_fields_of`, which names the field managers to take over from, is not a list of strings,
+    `Context.apply` should raise and write nothing. It should also reject a combination with `shared=True` (one field
+    manager per reconciled object).
+    """
     with pytest.raises(error, match="take_fields_of"):
         await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), **options))
     assert writes(server) == []
@@ -191,9 +197,9 @@ def finalizers(server):
 
 
 async def test_former_finalizers_are_replaced_or_finalized(server):
-    """When a finalizer is registered with its old names in `formerly`, the controller should swap an old name for the
-    new one in one write. Terminating objects with an old name should be cleaned up, even if they are invalid or outside
-    the label selector.
+    """When a finalizer has been renamed and `formerly=` lists its old names, the controller should replace those names
+    with the new one, in one write per object. For an object that is already terminating, it should instead run the
+    cleanup function and remove the finalizer.
     """
     cases = {
         "living": ([OLD, OTHER, "legacy"], {}),
@@ -232,8 +238,8 @@ async def test_former_finalizers_are_replaced_or_finalized(server):
 
 
 async def test_former_finalizer_stays_until_cleanup_succeeds(server):
-    """When an object is deleted just before the controller can swap a finalizer's old name (`formerly`) for the new
-    one, the old finalizer should stay until the cleanup function succeeds.
+    """When a controller's finalizer has been renamed and an object is deleted while it still has the old name, the old
+    finalizer should stay until the cleanup function succeeds.
     """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": [OLD]}}, namespace="shop")
     attempts, reconciled = [], Calls()
@@ -299,8 +305,9 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
 
 
 async def test_patch_converges_despite_an_annotation_after_each_write(server):
-    """When another client annotates an object after every write, `Context.patch` should not loop, even if only metadata
-    is cached. It should write again only if the patched field is changed.
+    """When another client triggers a reconcile by annotating an object after every write, `Context.patch` should not
+    resend the same spec patch until someone changes the patched field. This holds even with a metadata-only cache,
+    which has no spec to compare with.
     """
     stamp_each_write(server, WEBSITES, "a")
 
@@ -323,7 +330,8 @@ async def test_patch_converges_despite_an_annotation_after_each_write(server):
 @pytest.mark.parametrize("metadata_only", [False, True])
 async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only):
     """When the server drops part of a patch and a webhook makes every write trigger another reconcile, `Context.patch`
-    should stop after two attempts. It should resume if a patched field is edited, or in a much later reconcile.
+    should stop resending after two attempts. It should try again if someone edits a patched field, or if the object is
+    reconciled ten minutes later.
     """
     stamps = count()
 
@@ -353,8 +361,9 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup, options):
-    """When a user overwrites the only field of a ConfigMap that the operator created without an owner reference,
-    `apply(adopt=False)` should still recognize the ConfigMap after a restart, and restore the field.
+    """When a user overwrites all data in a ConfigMap that the operator created without an owner reference, the
+    restarted operator should restore the data. This holds even if its apply is restricted to objects that it created
+    (`adopt=False`).
     """
     for _ in range(3):
         await once(server, taking(adopt=False, **options), setup)
@@ -363,8 +372,9 @@ async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup,
 
 
 async def test_own_object_is_corrected_after_losing_all_its_fields(server):
-    """When a user overwrites a ConfigMap's data and removes the annotation that marks it as the operator's,
-    `apply(adopt=False)` should still restore the data, because this process created the ConfigMap.
+    """When a user overwrites a ConfigMap's data and removes the annotation that marks it as the operator's, an apply
+    restricted to the operator's own objects (`adopt=False`) should still restore the data. The running process
+    remembers creating the ConfigMap.
     """
     async with operating(server, taking(adopt=False, owned=False), watching()):
         await asyncio.sleep(1)
@@ -386,16 +396,18 @@ async def test_own_object_is_corrected_after_losing_all_its_fields(server):
     ids=str,
 )
 async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
-    """When an operator that never takes over other clients' objects (`adopt=False`) creates one with no owner, label or
-    annotation, it should add an annotation to recognize it as its own later. Other applies should not add it.
+    """When an apply restricted to the operator's own objects (`adopt=False`) creates a ConfigMap with no owner, label
+    or annotation, the ConfigMap should get an `applied-by` annotation that identifies the operator. Other applies
+    should not add that annotation.
     """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked
 
 
 async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
-    """When another client's object has a copy of the applied-by annotation that marks the operator's objects,
-    `apply(adopt=False)` should still raise, and suggest a kubectl command that hands the object over.
+    """When another client's ConfigMap has a copy of the annotation that marks the operator's objects, an apply
+    restricted to the operator's own objects (`adopt=False`) should raise ValueError. The message should suggest a
+    kubectl command that hands the ConfigMap over.
     """
     before = await made_by_old(server, annotations={MARK: "websites"})
     with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
@@ -432,8 +444,8 @@ async def test_rejected_apply_restores_field_ownership(server, status, applied_b
 
 
 async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog):
-    """When `apply(take_fields_of=...)` has taken over another manager's fields and both the apply and the rollback get
-    a 503, it should log that the operator still owns those fields.
+    """When `Context.apply` has patched managedFields to take over another field manager's fields, and 503s then prevent
+    both applying and handing them back, it should log that the operator keeps those fields.
     """
     await made_by_old(server)
 
@@ -448,7 +460,9 @@ async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog)
 
 
 async def test_take_fields_of_none_takes_nothing(server):
-    """When an optional setting passes None as take_fields_of, the apply should take nothing."""
+    """When `Context.apply` is given `take_fields_of=None` instead of a list of field managers to take over from, it
+    should send one ordinary apply and no other request.
+    """
     async with stepping(server) as step:
         assert (
             await step.sends(lambda context: context.apply(CONFIG_MAPS, config_map(), take_fields_of=None)) == "apply!"

@@ -35,9 +35,9 @@ def site(server):
     return site
 
 
-async def test_new_verb_rejects_a_deleted_owner(server, site):
-    """When a new type of write implements only its HTTP request, the common write pipeline (`execute`) should still
-    reject a body whose only owner has been deleted.
+async def test_new_write_operation_inherits_the_check_for_deleted_owners(server, site):
+    """When a contributor adds a write operation as a minimal `Verb` subclass, that operation should automatically
+    reject a patch whose only owner reference points to a deleted object.
     """
     patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}}
     with pytest.raises(ApiError, match="its owner Website gone"):
@@ -45,9 +45,10 @@ async def test_new_verb_rejects_a_deleted_owner(server, site):
 
 
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
-async def test_new_verb_warns_of_fights_and_hot_loops(server, caplog, problem):
-    """When a new type of write implements only its HTTP request, the common write pipeline (`execute`) should still log
-    one warning that names the field if the write keeps being reverted or keeps triggering the next reconcile.
+async def test_new_write_operation_inherits_warnings_about_reverts_and_hot_loops(server, caplog, problem):
+    """When a contributor adds a write operation as a minimal `Verb` subclass, that operation should automatically get
+    the warnings about write loops. One warning should name a field that another client keeps reverting, or whose
+    changing value keeps triggering the next reconcile.
     """
     numbers = count()
     if problem == "fight":

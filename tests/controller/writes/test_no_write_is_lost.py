@@ -47,9 +47,9 @@ def holding_events(server) -> asyncio.Event:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "14"))))
-async def test_generated_writes_end_as_if_none_was_skipped(server, seed):
-    """When random writes run alongside other clients, lagging caches and restarts, skipping no-op writes should leave
-    the objects in the same state as sending every write.
+async def test_skipping_noop_writes_gives_the_same_result_as_sending_every_write(server, seed):
+    """When an operator makes random writes and skips those that it considers no-ops, its objects should end up the same
+    as with a client that sends every write. This holds despite other clients' edits, lagging caches and restarts.
     """
     async with server.api_client() as api:
         judge = Judge(api, WEBSITES, ["shop", "twin"], seed, holding_events(server))
@@ -58,8 +58,10 @@ async def test_generated_writes_end_as_if_none_was_skipped(server, seed):
 
 
 @pytest.mark.parametrize("first", ["apply", "wrote", "no answer"])
-async def test_patch_that_reverts_an_own_write_is_sent(server, first):
-    """When a reconcile changes its object and then patches it back while the cache lags, it should send the patch."""
+async def test_patch_back_to_the_stale_cached_value_is_sent(server, first):
+    """When a reconcile changes a label from "idle" to "busy" and then patches it back, `Context.patch` should send the
+    change back to "idle", although the lagging cache still shows that value.
+    """
     server.create(WEBSITES, website() | {"metadata": {"name": "a", "namespace": "shop", "labels": {"state": "idle"}}})
     busy = {"metadata": {"name": "a", "labels": {"state": "busy"}}}
 
@@ -118,7 +120,9 @@ async def test_noop_applies_are_skipped_and_counted_after_a_restart(server, opti
 
 
 async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
-    """When an unwatched object was recreated since an earlier reconcile saw it, it should still be deleted."""
+    """When another client has recreated a ConfigMap that no informer watches, `Context.delete` should delete the new
+    ConfigMap, although an earlier reconcile saw the old UID.
+    """
     server.create(WEBSITES, website())
 
     async def reconcile(obj, context):
@@ -143,8 +147,8 @@ async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
 
 @pytest.mark.parametrize("cached", [True, False])
 async def test_patch_object_skips_cached_noops_and_never_creates(server, cached):
-    """When `patch_object` repeats a patch of a Deployment, its /status or its /scale, the repeat should be skipped only
-    if Deployments are cached. A patch of a missing Deployment should raise 404.
+    """When `Context.patch_object` is called twice with the same Deployment patch, it should skip the second request if
+    an informer caches Deployments, and send both otherwise. Patching a missing Deployment should raise a 404 error.
     """
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
@@ -202,7 +206,9 @@ async def test_next_reconcile_waits_for_the_cache_to_see_a_scale(server):
 
 @pytest.mark.parametrize("subresource", ["", "status"])
 async def test_recreated_object_is_not_patched(server, subresource):
-    """When the object in the cache was deleted and created again, a patch should leave the new one alone."""
+    """When another client has deleted and recreated an object and the cache still holds the old one,
+    `Context.patch_object` should raise ApiError and leave the new object unchanged.
+    """
     for name in "ab":
         server.create(WEBSITES, website(name))
 
@@ -222,8 +228,10 @@ async def test_recreated_object_is_not_patched(server, subresource):
     assert (done, found["spec"], found.get("status")) == (["a"], {"domain": "b.test"}, None)
 
 
-async def test_informer_of_another_cluster_logs_where_writes_go(server, caplog):
-    """When a controller's informer reads from a different API server than the Manager, it should log where writes go."""
+async def test_reading_one_cluster_and_writing_to_another_is_logged(server, caplog):
+    """When a controller's informer watches one API server but its Manager writes to another, the library should log one
+    message that names both URLs.
+    """
     async with FakeApiServer([WEBSITES]) as other:
         for source, lines in ((server, 0), (other, 1)):
             async with source.api_client() as api, InformerFactory(api) as factory:
@@ -254,9 +262,9 @@ async def test_string_data_patch_corrects_drift_every_time(server):
 
 
 @pytest.mark.parametrize(("theirs", "same"), [({}, False), ({"f:podSelector": {"f:matchLabels": {}}}, True)])
-def test_filled_map_is_a_change_unless_others_own_its_keys(theirs, same):
-    """When the operator applied `podSelector: {}` and that map later gains labels, `is_unchanged` should report a
-    change, unless another field manager owns those labels.
+def test_new_keys_in_an_applied_empty_map_are_drift_unless_others_own_them(theirs, same):
+    """When an operator has applied `podSelector: {}` and the selector later gains labels, the drift check
+    `is_unchanged` should return False. If another field manager owns those labels, the check should return True.
     """
 
     def policy_with(selector, others):

@@ -19,9 +19,9 @@ def obj(*entries, **content):
     return KubeObject.parse(json.dumps({"metadata": {"name": "a", "managedFields": entries}, **content}).encode())
 
 
-def test_fingerprint_ignores_status_but_not_an_applied_value():
-    """When `is_unchanged` compares an object with an earlier fingerprint of the operator's applied fields, it should
-    ignore a status write and detect a changed applied value.
+def test_changed_applied_value_is_drift_but_a_status_write_is_not():
+    """When only an object's status has changed since an operator's server-side apply, the drift check `is_unchanged`
+    should return True. If an applied field has a new value, the check should return False.
     """
     ours = entry("ours", {"f:size": {}})
     before = fingerprint(obj(ours, size=1), "ours")
@@ -32,9 +32,9 @@ def test_fingerprint_ignores_status_but_not_an_applied_value():
 
 
 @pytest.mark.parametrize(("theirs", "expected"), [({"f:other": {}}, True), ({"f:map": {"f:key": {}}}, False)])
-def test_map_shared_with_another_manager_proves_no_noop(theirs, expected):
-    """When the operator's managedFields entry lists a map without its keys and another manager owns a key in it,
-    `matches_body` should not call the apply a no-op, although the values are equal.
+def test_apply_is_not_a_noop_if_another_manager_owns_an_applied_map_key(theirs, expected):
+    """When an operator applies a map key that already has the desired value but belongs only to another field manager,
+    the apply should not count as a no-op. It would change the key's ownership.
     """
     stored = obj(entry("ours", {"f:map": {}}), entry("theirs", theirs), map={"key": 1}, other=1)
     assert matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "map": {"key": 1}}) is expected
@@ -48,8 +48,10 @@ def test_only_the_manager_of_the_given_list_item_is_named():
     assert managers_of(obj(first, second, items=[{"name": "a"}, {"name": "b"}]), ("items", 1)) == ["b"]
 
 
-def test_removed_zero_changes_the_fingerprint():
-    """When the operator applied `replicas: 0` and the field is now absent, `is_unchanged` should report a change."""
+def test_removal_of_an_applied_zero_counts_as_drift():
+    """When an operator has applied `replicas: 0` and the field later disappears from the object, the drift check
+    `is_unchanged` should return False.
+    """
     ours = entry("ours", {"f:replicas": {}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, replicas=0), "ours"))
 
@@ -64,8 +66,9 @@ def test_missing_owned_map_counts_as_changed():
 
 
 def test_empty_key_of_another_manager_is_ignored():
-    """When another field manager changes the value of the empty-string key in a map that the operator created,
-    `is_unchanged` should still report the operator's fields as unchanged.
+    """When an operator owns the key "a" of a map and another field manager edits its own key "" in that map, the
+    operator's fields should count as unchanged. In managedFields, the entry "." means the map itself, not the empty
+    key.
     """
     entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
     before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")

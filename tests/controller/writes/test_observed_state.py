@@ -23,9 +23,10 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
-async def test_response_passed_to_wrote_does_not_prove_a_noop(server):
-    """When a reconcile reports a write with `Context.wrote` and passes a response that lacks a stored field, a later
-    patch that removes the field should be sent, and not skipped as a no-op.
+async def test_incomplete_response_from_another_client_does_not_skip_a_patch(server):
+    """When a reconcile writes through a separate API client and hands `Context.wrote` a response that lacks
+    `spec.size`, a later patch that removes `spec.size` should still be sent. Such a response may be incomplete, so it
+    cannot show that the patch is a no-op.
     """
 
     async def act(context):
@@ -38,8 +39,9 @@ async def test_response_passed_to_wrote_does_not_prove_a_noop(server):
 
 
 async def test_out_of_order_responses_do_not_cause_a_skipped_write(server):
-    """When a reconcile reports two writes to `Context.wrote` in reverse order, a patch back to the older write's value
-    should be sent, and not skipped as a no-op.
+    """When a reconcile sets a field to "1" and then "2" through a separate API client, a patch back to "1" should not
+    be skipped as a no-op. This holds even if the reconcile reports those writes to the library (`Context.wrote`) newest
+    first.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -78,9 +80,9 @@ def after_a_failure(patch):
 
 @pytest.mark.usefixtures("child")
 @pytest.mark.parametrize(("status", "expected"), [(400, "patch 400"), (500, "patch 500, patch")])
-async def test_cache_proves_a_noop_after_a_400_but_not_a_500(server, status, expected):
-    """When a patch gets a 400, a later patch that matches the cache should still be skipped. After a 500 it should be
-    sent, because the failed patch may have been stored.
+async def test_noop_patch_is_skipped_after_a_400_but_sent_after_a_500(server, status, expected):
+    """When a patch fails with 500, `Context.patch_object` should send the next patch even if the cache shows it as a
+    no-op, because the failed write may have been stored. After a 400, the no-op patch should be skipped.
     """
     server.faults.add(match("patch", CONFIG_MAPS), faults.status_answer(status, "Failed", "no"))
     async with stepping(server, owning()) as step:
@@ -116,9 +118,10 @@ async def test_writes_are_forgotten_once_the_cache_sees_them(server):
         assert await step(unseen) == {}
 
 
-async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
-    """When a cached ConfigMap has the string "PartialObjectMetadata" in its data, it should not be mistaken for a
-    metadata-only object, so a no-op patch should still be skipped.
+async def test_noop_patch_is_skipped_even_if_data_says_partial_object_metadata(server):
+    """When a cached ConfigMap has `kind: PartialObjectMetadata` inside its `data`, a patch that repeats this data
+    should be skipped as a no-op. The ConfigMap must not be mistaken for a metadata-only object, whose data would be
+    unknown.
     """
     data = {"data": {"kind": "PartialObjectMetadata"}}
     server.create(CONFIG_MAPS, config_map(namespace="shop") | data)
@@ -127,9 +130,9 @@ async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
 
 
 @pytest.mark.parametrize("is_ours", [False, True])
-async def test_delete_keeps_another_clients_replacement_of_the_reconciled_object(server, is_ours):
-    """When a Website is deleted and recreated during its reconcile, `Context.delete` should delete the new Website only
-    if that reconcile created it, and not if another client did.
+async def test_delete_spares_a_reconciled_object_that_another_client_recreated(server, is_ours):
+    """When another client deletes and recreates the object being reconciled, `Context.delete` of that name should leave
+    the new object alone. If the reconcile itself recreated the object, the call should delete it.
     """
 
     async def act(context):

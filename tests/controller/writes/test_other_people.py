@@ -173,8 +173,8 @@ def _ties(obj: Any) -> set[tuple[str, str]]:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "4"))))
 async def test_operators_converge_without_losing_other_clients_data(server, seed):
-    """When other clients write at random times, the operators should preserve their data and converge, with at most 20
-    reconciles per second for each key.
+    """When one or two operators run while a user randomly creates, edits and deletes objects, the operators should
+    converge without losing the user's data. No operator should reconcile an object more than 20 times per second.
     """
     world = World(server, seed)
     async with AsyncExitStack() as stack:

@@ -91,8 +91,8 @@ async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, r
 
 @pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
 async def test_forbidden_read_of_a_watched_owner_fails_the_write(server, site, parent, owner):
-    """When `Context.apply` gets a 403 while checking that a cached owner still exists, it should raise instead of
-    relying on the cache, which may be stale.
+    """When `Context.apply` is about to give an existing ConfigMap an owner and gets a 403 while reading that owner, it
+    should raise instead of trusting the cache. If the owner were gone, the ConfigMap would be garbage collected.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     resource = SECRETS if owner == "a watched one" else WEBSITES
@@ -112,7 +112,9 @@ async def test_forbidden_read_of_a_watched_owner_fails_the_write(server, site, p
 
 
 async def test_owner_is_found_in_the_cache_of_another_api_version(server):
-    """When a reference names another API version than the informer, the owner should be found in that informer's cache."""
+    """When a new ConfigMap's owner reference says `v1beta1` and an informer caches that owner as `v1`, `Context.apply`
+    should confirm from that cache that the owner exists, without an extra request.
+    """
     old = evolve(SECRETS, group="example.test", plural="pools", kind="Pool", version="v1beta1")
     new = evolve(old, version="v1")
     for resource in (old, new):
@@ -141,10 +143,10 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
 
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
-async def test_finalizer_finishes_if_a_deferred_owner_cannot_be_set(server, parent, caplog, meanwhile):
-    """When a finalizer creates an object during a foreground deletion, the owner reference is added only after the
-    cleanup. If by then that object is deleted, has another owner or cannot be patched, the finalizer should still be
-    removed.
+async def test_finalizer_is_removed_even_if_its_new_object_cannot_get_an_owner(server, parent, caplog, meanwhile):
+    """When a finalizer function creates a ConfigMap during a foreground deletion, the controller should remove the
+    finalizer even if it cannot add the ConfigMap's owner reference afterwards. That reference is added last, so that
+    garbage collection cannot interrupt the cleanup.
     """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []
@@ -175,9 +177,9 @@ async def test_finalizer_finishes_if_a_deferred_owner_cannot_be_set(server, pare
 
 
 @pytest.mark.parametrize(("write", "expected"), [("owners", "get, patch!"), ("status", "patch!")])
-async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, parent, write, expected):
-    """When a finalizer patches an object that is quarantined as invalid, it should not need to read that object first.
-    The only read should be the check that a newly added owner exists.
+async def test_finalizer_patches_an_invalid_object_without_reading_it(server, parent, write, expected):
+    """When a finalizer function patches an object that failed validation, the patch should be sent without reading that
+    object first. If the patch adds an owner reference, only that owner should be read, to check that it exists.
     """
     results = []
 
@@ -198,9 +200,10 @@ async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, paren
 
 
 @pytest.mark.parametrize("is_collected", [True, False])
-async def test_uncached_object_is_read_before_its_controller_is_replaced(server, parent, is_collected):
-    """When an apply gives an uncached ConfigMap a different controller reference than the previous apply did, it should
-    raise ValueError if the ConfigMap still exists, and succeed if it has since been deleted.
+async def test_apply_rejects_a_new_controller_unless_the_old_object_is_gone(server, parent, is_collected):
+    """When an uncached ConfigMap was applied with one controller owner reference and is applied again with another,
+    `Context.apply` should raise ValueError instead of taking it from its controller. If the ConfigMap was deleted in
+    between, the apply should succeed.
     """
     async with stepping(server) as step:
         await step(owned_by(parent | {"controller": True}))

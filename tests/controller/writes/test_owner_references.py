@@ -55,8 +55,8 @@ def parent(server):
 @pytest.mark.parametrize("in_body", [True, False], ids=["in the body", "added"])
 @pytest.mark.parametrize("stage", ["marked", "orphaned", "held", "gone", "replaced"])
 async def test_dependent_orphaned_during_a_reconcile_survives(server, site, collector, stage, in_body, seen):
-    """When the owner is deleted with --cascade=orphan during its reconcile, it should leave the dependent orphaned, at
-    any stage of the deletion.
+    """When an object is deleted with --cascade=orphan during its reconcile, and the reconcile then reapplies a
+    ConfigMap that the object owned, the ConfigMap should survive without an owner.
     """
     body = config_map(ownerReferences=[reference(site, controller=True)]) if in_body else config_map()
     if stage == "held":
@@ -107,8 +107,8 @@ PATHS = {
 
 @pytest.mark.parametrize("write", PATHS.values(), ids=PATHS)
 async def test_dangling_owner_references_are_rejected_or_dropped(server, collector, parent, write):
-    """When a body has a dangling owner reference, it should reject the write, or drop the reference if a valid one
-    remains.
+    """When a reconcile writes an object whose only owner reference is dangling, for example with an outdated UID, the
+    call should raise a 409 error. If there are valid references too, the write should succeed with only those.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     node = server.create(NODES, {"metadata": {"name": "node"}})
@@ -138,8 +138,9 @@ async def test_dangling_owner_references_are_rejected_or_dropped(server, collect
 
 
 async def test_owner_reference_across_namespaces_is_never_sent(server, site, caplog):
-    """When a body has an owner reference to the Website being reconciled, `Context.apply` should raise ValueError for a
-    ConfigMap in another namespace. For a cluster-scoped Node, it should drop the reference and log why.
+    """When a reconcile names its own namespaced object as the owner of a ConfigMap in another namespace,
+    `Context.apply` should raise ValueError. If the dependent is a cluster-scoped Node, the apply should drop the owner
+    reference and log why.
     """
     ones = [reference(site)]
     with pytest.raises(ValueError, match="other/c cannot be owned by shop/a"):
@@ -156,8 +157,9 @@ async def test_owner_reference_across_namespaces_is_never_sent(server, site, cap
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("readable", [True, False])
 async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector, parent, path, readable):
-    """When an owner was deleted with --cascade=orphan, a write that would put its owner reference back should raise
-    409, so that the dependent survives, even if RBAC forbids reading that owner.
+    """When an owner was deleted with --cascade=orphan, an apply or patch that restores its former dependent's owner
+    reference should raise a 409 error. The dependent should survive even if RBAC prevents checking whether the owner
+    exists.
     """
     if not readable:
         server.forbid(SECRETS)
@@ -196,8 +198,8 @@ async def test_write_that_leaves_only_a_deleted_owner_is_rejected(server, collec
 
 @pytest.mark.parametrize("path", ["patch", "delete"])
 async def test_patch_and_delete_keep_the_orphan_finalizer(server, collector, path):
-    """When a reconcile deletes an object that is orphaning its dependents, or clears its finalizers, the dependents
-    should survive.
+    """When an object is being deleted with --cascade=orphan, its dependents should survive even if a reconcile deletes
+    the object again or patches it with `finalizers: []`.
     """
     server.patch(WEBSITES, "a", HOLD, namespace="shop")
 
@@ -215,11 +217,11 @@ async def test_patch_and_delete_keep_the_orphan_finalizer(server, collector, pat
 @pytest.mark.parametrize("cascade", CASCADES)
 @pytest.mark.parametrize("call", ["apply", "get_or_create"])
 @pytest.mark.parametrize("slow", [False, True], ids=["", "slow dependent"])
-async def test_object_created_by_a_finalizer_follows_the_cascade_afterwards(
+async def test_object_created_by_a_finalizer_is_collected_only_after_the_cleanup(
     server, collector, caplog, cascade, call, slow
 ):
-    """When a Website's finalizer creates a ConfigMap, the ConfigMap should exist until the cleanup has finished. It
-    should then be garbage collected, unless the Website was deleted with --cascade=orphan.
+    """When a finalizer function creates a ConfigMap as a dependent of the terminating object, the ConfigMap should be
+    garbage collected only after the cleanup has finished. With --cascade=orphan, the ConfigMap should remain.
     """
     jobs = []
 
@@ -274,9 +276,10 @@ async def test_constantly_changing_object_is_still_applied(server):
     assert (found["data"]["a"], owners(found)) == ("changed", ["a"])
 
 
-async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collector, parent):
-    """When RBAC forbids reading an owner, `Context.apply` should still reject two mistakes that the owner's dependents
-    reveal: referencing the owner from another namespace, and restoring a reference that --cascade=orphan removed.
+async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(server, site, collector, parent):
+    """When RBAC forbids reading a ConfigMap's owner, `Context.apply` should still refuse to restore an owner reference
+    that --cascade=orphan removed. A reference from another namespace should be rejected too, if the reconciled object
+    has the same owner.
     """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
@@ -297,8 +300,8 @@ async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collect
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
-    """When an owner was deleted with --cascade=orphan several reconciles ago and RBAC forbids reading it, a write
-    should not put its owner reference back, and the log should suggest allowing `get`.
+    """When an object was orphaned several reconciles ago and RBAC forbids reading its deleted owner, applying or
+    patching the object should not restore the owner reference. The log should suggest granting `get`.
     """
     server.forbid(SECRETS)
     runs = []
@@ -320,17 +323,19 @@ async def test_reference_orphaned_between_reconciles_is_not_restored(server, col
 
 
 async def test_owner_is_kept_if_discovery_is_forbidden(server, parent):
-    """When discovery is forbidden, it should still send the write with the caller's owner reference."""
+    """When `Context.apply` cannot check that an object's owner exists because API discovery returns 403, it should
+    still apply the object with the caller's owner reference.
+    """
     refusal = faults.status_answer(403, "Forbidden", "no")
     server.faults.add(match(when=lambda request: request.path == "/api/v1"), refusal, times=None)
     assert owners(await once(server, lambda _, context: PATHS["apply"](context, [reference(parent)]))) == ["parent"]
 
 
 @pytest.mark.parametrize("by", ["the finalizer", "a user"])
-async def test_released_object_never_gets_its_deferred_owner(server, collector, by):
-    """When a finalizer creates an object during a foreground deletion, the owner reference is added only after the
-    cleanup. If a user switches to orphan deletion, or the finalizer reapplies with `owned=False`, it should never be
-    added.
+async def test_object_created_by_a_finalizer_gets_no_owner_once_orphaned(server, collector, by):
+    """When a finalizer function creates a ConfigMap during a foreground deletion and a user then switches to
+    --cascade=orphan, the ConfigMap should not get its usual owner reference after the cleanup. Reapplying the ConfigMap
+    with `owned=False` should have the same effect.
     """
 
     async def finalize(_, context):
@@ -354,7 +359,10 @@ def applying(body=None, **options):
 
 
 async def test_owner_is_set_at_once_during_a_background_deletion(server):
-    """When a finalizer creates an object during a background deletion, the object should have its owner at once."""
+    """When a finalizer function applies a new ConfigMap during a background deletion, the ConfigMap should be created
+    with an owner reference to the terminating object. In a foreground deletion, that reference would be added only
+    after the cleanup.
+    """
     seen = []
 
     async def finalize(_, context):
@@ -368,8 +376,8 @@ async def test_owner_is_set_at_once_during_a_background_deletion(server):
 
 
 async def test_owner_in_the_dependents_namespace_is_accepted(server):
-    """When a ConfigMap is applied outside the reconciled object's namespace, or from `Manager.singleton`, an owner
-    reference to an object in the ConfigMap's own namespace should be accepted.
+    """When a ConfigMap and its owner share a namespace, `Context.apply` should accept the owner reference, even if the
+    reconcile is for an object in another namespace or for the whole cluster.
     """
     owner = reference(server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "other"}}))
 
@@ -391,7 +399,9 @@ def child(server):
 
 @pytest.mark.usefixtures("child")
 async def test_adoption_by_a_deleted_object_raises_deleted_error(server):
-    """When the reconciled object is deleted before it adopts a child, it should raise DeletedError."""
+    """When an object is deleted during its reconcile, and the reconcile then tries to adopt an existing ConfigMap,
+    `Context.apply` should raise DeletedError.
+    """
 
     async def act(_, context):
         server.delete(WEBSITES, "a", namespace="shop")

@@ -41,8 +41,8 @@ def site(server):
 @every_cache
 @pytest.mark.parametrize("how", ["owned", "unowned", "reference in the body"])
 async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup, how):
-    """When another client created the object, `apply(adopt=False)` should raise ValueError and leave the object
-    unchanged, whether it is cached fully, partly or not at all.
+    """When a reconcile applies a ConfigMap that another client created, `Context.apply(adopt=False)` should raise
+    ValueError and leave the ConfigMap unchanged, whether or not an informer caches it.
     """
     theirs = server.create(CONFIG_MAPS, THEIRS)
     body = config_map(ownerReferences=[reference(site)]) if how == "reference in the body" else config_map()
@@ -55,9 +55,9 @@ async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup
 
 @every_cache
 @pytest.mark.parametrize("owned", [True, False])
-async def test_adopt_false_accepts_an_own_object_after_a_restart(server, setup, owned):
-    """When `apply(adopt=False)`, which rejects other clients' objects, has created a ConfigMap in one request, a
-    restarted operator should recognize it as its own and update it in at most three requests.
+async def test_operator_recognizes_an_object_it_created_before_a_restart(server, setup, owned):
+    """When an operator creates a ConfigMap and then restarts, it should still be able to update the ConfigMap with
+    `apply(adopt=False)`, which rejects objects created by others.
     """
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=False, owned=owned), setup)
     assert len(writes(server)) == 1
@@ -99,8 +99,9 @@ async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt)
 
 @every_cache
 async def test_object_of_another_controller_is_never_adopted(server, site, setup):
-    """When a ConfigMap's controller has the same kind and name as the reconciled Website but is in another API group,
-    even `apply(adopt=True)` should raise ValueError and leave the ConfigMap unchanged.
+    """When a ConfigMap's controller owner reference points to another object, `Context.apply` should raise ValueError
+    even if adoption is explicitly allowed. Here that owner has the reconciled object's kind and name, but another API
+    group.
     """
     other = reference(site, apiVersion="other.test/v1", uid="other", controller=True)
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[other]))
@@ -129,7 +130,9 @@ async def test_deleted_object_is_recreated_but_a_replacement_conflicts(server, o
 
 
 async def test_resource_version_in_the_body_is_a_precondition(server):
-    """When the body has a resourceVersion, it should be the precondition of the apply."""
+    """When a manifest passed to `Context.apply` has a resourceVersion, the apply should succeed if that version is
+    current, and fail with 409 if it is stale.
+    """
 
     async def act(_, context):
         made = await context.apply(CONFIG_MAPS, config_map())
@@ -144,8 +147,8 @@ async def test_resource_version_in_the_body_is_a_precondition(server):
 @every_cache
 @pytest.mark.parametrize("exists", [True, False])
 async def test_get_or_create_neither_overwrites_nor_adopts(server, setup, exists):
-    """When each reconcile passes a new password to get_or_create, it should keep the first one, and own only an object
-    that it created.
+    """When a ConfigMap already exists, `Context.get_or_create` should return it unchanged, even if each reconcile
+    passes different data. The ConfigMap should get an owner reference only from a call that creates it.
     """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
@@ -160,7 +163,9 @@ async def test_get_or_create_neither_overwrites_nor_adopts(server, setup, exists
 
 
 async def test_apply_keeps_the_fields_of_get_or_create(server):
-    """When a label is applied to an object from get_or_create, it should keep the object's data."""
+    """When a reconcile creates a ConfigMap with `Context.get_or_create` and then server-side applies only a label to
+    it, the ConfigMap should keep its data.
+    """
 
     async def act(_, context):
         await context.get_or_create(CONFIG_MAPS, config_map())
@@ -170,8 +175,9 @@ async def test_apply_keeps_the_fields_of_get_or_create(server):
 
 
 async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server, site):
-    """When a Website was recreated and the old Website's ConfigMap has not been garbage collected yet, `get_or_create`
-    should raise RetryError instead of returning that ConfigMap.
+    """When the object being reconciled was recreated and a ConfigMap still belongs to its deleted predecessor,
+    `Context.get_or_create` should raise RetryError instead of returning that ConfigMap. The ConfigMap is about to be
+    garbage collected.
     """
     server.create(
         CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
@@ -181,8 +187,9 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
 
 
 async def test_shared_fields_stay_until_their_contributor_releases_them(server):
-    """When several Websites, some with very long names, each apply a key to one ConfigMap with `shared=True`, each key
-    should stay until that Website's finalizer gives it up by applying only the ConfigMap's name.
+    """When the reconciles of several objects each apply an entry to one ConfigMap, and one object's finalizer then
+    applies no fields, only that object's entry should be removed. These applies use `shared=True`, which gives each
+    object its own field manager.
     """
     names = ["x" * 200 + last for last in "yz"]
     for name in names:
@@ -214,9 +221,9 @@ async def test_shared_fields_stay_until_their_contributor_releases_them(server):
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
 async def test_generated_role_grants_delete_only_if_adoption_is_possible(server, adopt, exists):
-    """When the fake server generates an RBAC Role for an operator that applies owned ConfigMaps, the Role should allow
-    updating `websites/finalizers`. It should also allow deleting ConfigMaps, which adoption requires, unless the apply
-    has `adopt=False`.
+    """When an operator's applies could adopt existing ConfigMaps, the RBAC role that the fake API server generates from
+    its requests should grant `delete` on ConfigMaps, and otherwise not. The OwnerReferencesPermissionEnforcement
+    admission plugin requires that verb for changing owner references.
     """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
@@ -228,7 +235,9 @@ async def test_generated_role_grants_delete_only_if_adoption_is_possible(server,
 
 
 async def test_rejected_block_owner_deletion_is_omitted_and_retried_later(server, caplog):
-    """When the server rejects blockOwnerDeletion, it should be omitted with one warning, and tried again later."""
+    """When the API server forbids `blockOwnerDeletion` in an owner reference, `Context.apply` should resend the object
+    without that flag and log one warning. An apply 800 s later should set the flag again.
+    """
     refusal = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion if an ownerReference refers to")
     server.faults.add(match(when=lambda request: b"blockOwnerDeletion" in request.body), refusal)
     names = map(str, count())
@@ -249,9 +258,10 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_only_adopt_false_rejects_adding_a_non_controller_owner(server, site):
-    """When a ConfigMap has another controller and an apply adds a non-controller owner reference, the apply should
-    succeed by default, and raise ValueError with `adopt=False`.
+async def test_apply_can_add_a_second_owner_unless_adopt_is_false(server, site):
+    """When a ConfigMap is controlled by one object and the reconcile of a second object adds a non-controller owner
+    reference, `Context.apply` should succeed. With `adopt=False`, which rejects objects that belong to others, the call
+    should raise ValueError.
     """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
@@ -263,8 +273,9 @@ async def test_only_adopt_false_rejects_adding_a_non_controller_owner(server, si
 
 
 async def test_shared_fields_do_not_make_a_foreign_object_ours(server):
-    """When a user created a ConfigMap, `apply(adopt=False)` should reject it as someone else's, even after the operator
-    has applied fields to it with `shared=True`.
+    """When an operator has only contributed fields to a user's ConfigMap with `apply(shared=True)`, the ConfigMap
+    should still count as the user's. `apply(adopt=False)`, which rejects objects created by others, should raise
+    ValueError.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
@@ -287,8 +298,8 @@ async def test_a_skipped_write_returns_the_kind(server, verb):
 
 
 async def test_a_skipped_patch_needs_no_discovery(server):
-    """When `patch_object` skips a no-op patch of a ConfigMap, its result should have `kind: ConfigMap`, even if the
-    `Resource` was declared without a kind and discovery is down.
+    """When `Context.patch_object` skips a no-op patch while API discovery is down, it should still return the object
+    with `kind: ConfigMap`, although the caller named only the plural `configmaps`.
     """
     server.create(CONFIG_MAPS, THEIRS)
     resource = Resource("", "v1", "configmaps")
@@ -309,9 +320,10 @@ async def apply_after_restart(server, setup, body, **options):
 
 @every_cache
 @pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
-async def test_a_shared_object_stays_ours_after_the_last_release(server, setup, metadata):
-    """When the operator creates an object with `apply(shared=True)` and later gives up all its applied fields,
-    `apply(adopt=False)` should still recognize the object as the operator's.
+async def test_operator_recognizes_its_shared_object_after_removing_all_fields(server, setup, metadata):
+    """When an operator creates a ConfigMap under a per-object field manager (`shared=True`) and later removes all its
+    applied fields, it should still count as the ConfigMap's creator. `apply(adopt=False)`, which rejects objects
+    created by others, should succeed.
     """
     body = config_map(**metadata)
     for _ in range(2):
@@ -323,9 +335,10 @@ async def test_a_shared_object_stays_ours_after_the_last_release(server, setup, 
     assert metadata.get("annotations", {}).items() <= found.metadata.annotations.items()
 
 
-async def test_a_release_does_not_claim_the_marker_of_another_operator(server):
-    """When an object's applied-by annotation names another operator, applying fields with `shared=True` and giving them
-    up again should not make `apply(adopt=False)` accept the object as ours.
+async def test_removing_shared_fields_does_not_claim_another_operators_object(server):
+    """When a ConfigMap is annotated as another operator's, contributing a label to it and removing the label again
+    should not make the ConfigMap ours. `apply(adopt=False)`, which rejects objects created by others, should still
+    raise ValueError.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop", annotations={"kube-informer/applied-by": "other"}))
     for body in (LABELLED, NAME_ONLY):
@@ -334,9 +347,9 @@ async def test_a_release_does_not_claim_the_marker_of_another_operator(server):
         await apply_after_restart(server, owning(), LABELLED, shared=True, adopt=False)
 
 
-async def test_a_release_keeps_the_fields_of_get_or_create(server):
-    """When `apply(shared=True)` gives up its fields in a ConfigMap by applying only the name, the data written by
-    `get_or_create` and by an ordinary apply should stay.
+async def test_removing_shared_fields_keeps_the_operators_other_fields(server):
+    """When a reconcile removes the ConfigMap entries that it applied under a per-object field manager (`shared=True`),
+    the entries written by `Context.get_or_create` and by an ordinary apply should stay.
     """
     async with stepping(server) as step:
         await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
@@ -347,8 +360,9 @@ async def test_a_release_keeps_the_fields_of_get_or_create(server):
 
 @every_cache
 async def test_an_object_created_with_only_a_name_is_ours(server, setup):
-    """When `apply(owned=False, adopt=False)` has created an object from only a name, a restarted operator should
-    recognize it as its own: the same apply should change nothing, and adding a label should succeed.
+    """When an operator creates an empty ConfigMap without an owner reference and then restarts, it should still count
+    as the ConfigMap's creator. `apply(adopt=False)`, which rejects objects created by others, should be able to add a
+    label.
     """
     created, again, labelled = [
         await apply_after_restart(server, setup, body, owned=False, adopt=False)
@@ -360,8 +374,9 @@ async def test_an_object_created_with_only_a_name_is_ours(server, setup):
 
 @every_cache
 async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup):
-    """When `apply(adopt=False)` applies only a name to another client's object, it should succeed without annotating
-    the object as the operator's, so that a later apply with a label is still rejected.
+    """When an operator applies a manifest with nothing but `metadata.name` to another client's ConfigMap, the apply
+    should succeed without annotating the ConfigMap as the operator's. Adding a label with adoption disabled should
+    still raise ValueError.
     """
     server.create(CONFIG_MAPS, THEIRS)
     found = await apply_after_restart(server, setup, NAME_ONLY, owned=False, adopt=False)
@@ -395,9 +410,10 @@ unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shar
 
 @every_cache
 @unowned_or_shared
-async def test_an_unmarked_own_object_accepts_new_fields(server, setup, options):
-    """When an own object has no marker and only another client's label, `apply(adopt=False)` should add fields after a
-    name-only apply, and from then on restore them even after giving them up.
+async def test_operator_can_refill_its_empty_object_after_another_client_edits_it(server, setup, options):
+    """When an operator has created an empty ConfigMap and another client has labelled it, the operator should be able
+    to reapply it empty and then add data, even with adoption disabled. This should work again after the other client
+    overwrites that data.
     """
     await apply_after_restart(server, setup, NAME_ONLY, owned=False)
     server.patch(CONFIG_MAPS, "c", LABELLED, namespace="shop")
@@ -408,8 +424,10 @@ async def test_an_unmarked_own_object_accepts_new_fields(server, setup, options)
             server.patch(CONFIG_MAPS, "c", THEIRS, namespace="shop")
 
 
-async def test_a_former_controller_does_not_block_an_unowned_apply(server):
-    """When an uncached object of another controller has been deleted, `apply(adopt=False)` should create it."""
+async def test_apply_recreates_a_deleted_object_that_had_another_controller(server):
+    """When an operator has written to another controller's ConfigMap, which is then deleted, `Context.apply` should be
+    able to recreate the ConfigMap with adoption disabled. This holds even though no informer saw the deletion.
+    """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
     async with stepping(server) as step:

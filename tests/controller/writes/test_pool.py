@@ -62,8 +62,8 @@ def end(server, name, how):
     ],
 )
 async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, victims, how):
-    """When a controller maintains a pool of pods and some are deleted or fail every five seconds, it should replace
-    them at once, without warning of repeated creates.
+    """When a controller maintains a fixed number of pods and some are deleted or fail every five seconds, it should
+    replace them within a second and log no warning. This churn must not be mistaken for a crash loop.
     """
     rng = random.Random(0)
     async with pool_of(server, workers):
@@ -80,8 +80,8 @@ async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, v
 
 
 async def test_gradual_scale_up_causes_no_backoff(server, caplog):
-    """When `spec.workers` grows by one every second, the repeated pod creates should cause no backoff, so a pod that is
-    deleted afterwards should be replaced at once.
+    """When a user scales a custom resource up by one pod every second, its controller should not mistake the repeated
+    creates for a runaway loop and back off. A pod deleted afterwards should be replaced within a second.
     """
     async with pool_of(server, 1):
         for workers in range(2, 12):
@@ -122,8 +122,8 @@ async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, worke
 
 
 async def test_backoff_ends_after_a_crash_loop(server):
-    """When a controller has backed off because its new pods kept crashing, and the crashes stop, it should refill its
-    pool of pods, even while one healthy pod is deleted every ten seconds.
+    """When a controller has backed off because its new pods kept crashing, and the crashes stop, it should return to
+    the desired number of pods. Having to replace a deleted pod every ten seconds should not keep it in backoff.
     """
     lifetimes = [0.5] * 1000
     crash_new_pods(server, "fails", lifetimes)
@@ -186,9 +186,9 @@ async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, capl
     assert (creates(server) >= 15, warnings(caplog)) == (True, [])
 
 
-async def test_pool_fills_with_one_create_per_reconcile(server):
-    """When each reconcile creates only one missing pod and every pod is deleted after 100 s, the backoff for repeated
-    creates should not keep the controller from reaching and maintaining ten pods.
+async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server):
+    """When a controller wants ten pods, creates only one per reconcile, and loses each after 100 s, it should still
+    reach and maintain ten. The library slows down reconciles that repeat a create, which must not prevent this.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -208,8 +208,8 @@ async def test_pool_fills_with_one_create_per_reconcile(server):
 
 
 async def test_backoff_ends_after_growth_without_a_spec_change(server):
-    """When a reconcile grows a pool to 20 pods without any spec change, the backoff for repeated creates should end
-    afterwards, so that the pool stays full although each pod is deleted after 100 s.
+    """When a controller scales up one pod at a time without any spec change, it should afterwards replace deleted pods
+    promptly. Such growth looks like a runaway create loop, but any backoff that it causes must end.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -234,7 +234,9 @@ async def test_backoff_ends_after_growth_without_a_spec_change(server):
 
 
 async def test_replacing_a_pod_in_every_reconcile_causes_no_backoff(server, caplog):
-    """When every periodic reconcile replaces one deleted pod, it should not back off."""
+    """When a controller reconciles every ten seconds and replaces one deleted pod each time, it should not mistake the
+    repeated creates for a runaway loop and back off.
+    """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
 

@@ -21,7 +21,9 @@ def site(server):
 
 
 async def test_proxy_404_does_not_count_as_a_successful_delete(server):
-    """When a proxy responds to a finalizer's delete with 404, the finalizer should stay until the retry has deleted the object."""
+    """When a finalizer function deletes a ConfigMap and gets a 404 from a proxy instead of the API server, the delete
+    should be retried before the finalizer is removed.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     server.faults.add(match("delete", CONFIG_MAPS), PROXY_404)
 
@@ -37,7 +39,9 @@ async def test_proxy_404_does_not_count_as_a_successful_delete(server):
 
 
 async def test_proxy_404_on_a_status_patch_does_not_blame_the_crd(server):
-    """When a proxy responds to a status patch with 404, the error should not blame the CRD."""
+    """When `Context.patch_status` on a custom resource gets a 404 from a proxy, the error should not claim that the
+    resource's CRD lacks the status subresource.
+    """
     server.faults.add(match(subresource="status"), PROXY_404)
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="404") as caught:
@@ -124,8 +128,8 @@ async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, 
 
 @pytest.mark.usefixtures("untracked")
 async def test_untracked_fields_of_another_controller_are_not_taken(server):
-    """When an object has no managedFields and belongs to another controller,
-    `apply(take_fields_of=["before-first-apply"])` should raise ValueError and leave the object's data unchanged.
+    """When `Context.apply` is asked to take over the existing fields of a ConfigMap without managedFields, it should
+    raise ValueError if the ConfigMap's ownerReferences name another controller. The data should stay unchanged.
     """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [owner], "managedFields": [{}]}}, namespace="shop")
@@ -136,9 +140,10 @@ async def test_untracked_fields_of_another_controller_are_not_taken(server):
 
 
 @pytest.mark.usefixtures("untracked")
-async def test_rejected_untracked_field_suggests_before_first_apply(server):
-    """When an apply is rejected because of a stored field of an object without managedFields, the error should suggest
-    `take_fields_of=['before-first-apply']`, the manager to which the server assigns such fields.
+async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server):
+    """When an object has no managedFields and one of its existing fields makes an apply fail with 422, the error should
+    suggest taking that field over with `take_fields_of=['before-first-apply']`. The API server assigns such fields to
+    that field manager.
     """
     rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
     server.faults.add(match(name="c", when=is_write), rejection)
@@ -157,9 +162,10 @@ async def test_rejected_untracked_field_suggests_before_first_apply(server):
         ("spec.probe.exec", "is invalid", 0),
     ],
 )
-async def test_dry_run_is_sent_only_if_an_untracked_field_may_be_the_cause(server, field, message, dry_runs):
-    """When an apply to an object without managedFields gets a 422, `Context.apply` should investigate with an extra dry
-    run only if a stored field that the body omits could be the cause.
+async def test_dry_run_follows_a_422_only_if_a_leftover_field_may_be_the_cause(server, field, message, dry_runs):
+    """When `Context.apply` gets a 422 for an object without managedFields, it should investigate with a dry run only if
+    a leftover field could be the cause. An example is a stored `httpGet` probe that clashes with an applied `exec`
+    probe.
     """
     stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
     body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})

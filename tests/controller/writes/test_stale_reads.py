@@ -47,10 +47,10 @@ def edit_status(server, **status) -> None:
     server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
 
 
-async def test_status_copy_is_compared_with_the_last_get(server):
-    """When a reconcile rereads its object with `Context.get` and sets `status.size` back to the value that the
-    reconcile started with, `patch_status` should write that value, and keep another client's later edit of a different
-    field.
+async def test_status_patch_writes_only_what_changed_since_the_last_get(server):
+    """When a reconcile rereads its object with `Context.get` and changes one field in a copy of the status,
+    `patch_status` should write only that field. This holds even if the field returns to the value it had when the
+    reconcile began.
     """
 
     async def act(_, context):
@@ -76,9 +76,9 @@ async def test_first_status_keeps_another_clients_fields(server, model, edit):
 
 
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
-async def test_new_part_of_a_status_keeps_another_clients_fields(server, stored):
-    """When a reconcile sets one field of `status.counts`, which was absent and so came from the model's default,
-    `patch_status` should keep the fields that another client has meanwhile set in `status.counts`.
+async def test_setting_a_nested_status_field_keeps_another_clients_fields(server, stored):
+    """When a reconcile sets `status.counts.size` on an object that had no `status.counts`, `patch_status` should keep
+    the fields that another client has meanwhile added there. The model class's defaults must not overwrite them.
     """
 
     async def act(site, context):
@@ -94,7 +94,9 @@ async def test_new_part_of_a_status_keeps_another_clients_fields(server, stored)
 @pytest.mark.parametrize("conditions", [(), (READY,)])
 @pytest.mark.parametrize("status", [{"size": 8}, Counts(size=8)])
 async def test_status_patch_with_a_stale_version_conflicts(server, status, conditions, delay):
-    """When another client has outdated the resourceVersion in a status patch, it should fail with a conflict."""
+    """When a status patch carries a resourceVersion and another client has changed the object since that version,
+    `Context.patch_object` should raise a 409 error and keep the other client's status.
+    """
 
     async def act(site, context):
         edit_status(server, size=7)
@@ -107,7 +109,10 @@ async def test_status_patch_with_a_stale_version_conflicts(server, status, condi
 
 
 async def test_own_writes_do_not_outdate_the_version_of_a_status_patch(server):
-    """When two status patches have the same resourceVersion and no one else writes, it should accept both."""
+    """When one reconcile passes the same resourceVersion in two consecutive status patches, both `Context.patch_object`
+    calls should succeed. The library advances the precondition past the reconcile's own writes, so only other clients
+    cause a conflict.
+    """
 
     async def act(site, context):
         metadata = {"resourceVersion": site.metadata.resource_version, "uid": site.metadata.uid}

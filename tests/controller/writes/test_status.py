@@ -73,7 +73,10 @@ async def test_singleton_sets_a_condition_with_an_empty_patch(server):
 
 @pytest.mark.parametrize("setup", [owning(POOLS), lambda *_: None], ids=["cached", "no cache"])
 async def test_retry_keeps_new_conditions_and_the_observed_generation(server, setup):
-    """When a status patch conflicts, it should keep the conditions added meanwhile, and not advance observedGeneration."""
+    """When `Context.patch_object` sets a status condition and conflicts with another client's write, it should retry
+    and keep that client's conditions. The new condition's observedGeneration should remain the generation from before
+    the conflict.
+    """
     change = {"spec": {"size": 2}, "status": {"conditions": [THEIRS, THEIRS | {"type": "New"}]}}
     before_writes(server, lambda: server.patch(POOLS, "p", change, namespace="shop"), name="p")
     async with stepping(server, setup) as step:
@@ -174,8 +177,9 @@ both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object
 @with_and_without_a_model
 @both_methods
 async def test_replace_writes_unset_defaults(server, caplog, library, typed, through):
-    """When a status instance is written with `replace=True`, fields that the caller left unset should be reset to their
-    defaults or removed. Stored conditions and fields that the class does not declare should stay.
+    """When a reconcile writes a pydantic or msgspec status with `replace=True`, unset fields should lose their stored
+    values: pydantic writes their defaults, and msgspec with `omit_defaults` removes them. Stored conditions and fields
+    unknown to the model should stay.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -189,8 +193,9 @@ async def test_replace_writes_unset_defaults(server, caplog, library, typed, thr
 @with_and_without_a_model
 @both_methods
 async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, through):
-    """When a status instance leaves fields unset whose stored values differ from the class's defaults, the patch should
-    keep the stored values, and log one warning per field that suggests `replace=True`.
+    """When a reconcile patches the status with a pydantic or msgspec object that leaves fields unset, those fields
+    should keep their stored values. Each one that differs from its default should cause one warning that suggests
+    `replace=True`.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -204,8 +209,8 @@ async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, t
 
 @libraries
 async def test_stored_default_logs_no_warning(server, caplog, library):
-    """When a status instance leaves fields unset whose stored values are absent or equal the class's defaults, the
-    patch should not warn that they keep their stored values.
+    """When `Context.patch_status` gets a pydantic or msgspec object that leaves `ready` unset, and the stored `ready`
+    already equals the default, it should log no warning. It warns only if an unset field keeps a non-default value.
     """
     server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
     cls = status_class(library)
@@ -215,8 +220,8 @@ async def test_stored_default_logs_no_warning(server, caplog, library):
 
 @pytest.mark.parametrize("replace", [True, False])
 async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
-    """When a nested pydantic instance leaves `status.dns.ready` unset, `replace=True` should write its default. Without
-    `replace`, the stored value should stay, and a warning should name the field.
+    """When a nested pydantic model leaves `status.dns.ready` unset, `Context.patch_status(replace=True)` should write
+    the field's default. Without `replace`, the stored value should stay, and a warning should name the field.
     """
     server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
     dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
@@ -238,8 +243,8 @@ async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
 
 
 async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
-    """When a pydantic status leaves `ready` unset and a non-default value is stored under its alias `isReady`, the
-    warning that the stored value is kept should still name `status.ready`.
+    """When a pydantic status leaves `ready` unset and the API server has a non-default value under the alias `isReady`,
+    `Context.patch_status` should warn that `status.ready` keeps its stored value.
     """
     pydantic = pytest.importorskip("pydantic")
     server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")

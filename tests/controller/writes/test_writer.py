@@ -26,9 +26,9 @@ def applying(body=None, **options):
 
 
 async def test_writes_use_the_right_metric_verb_event_type_and_namespace(server):
-    """When a reconcile calls `patch`, `patch_status`, `apply` and `event`, `informer_writes_total` should have a `verb`
-    label for each of the first three, the Event's type should be Normal, and lookups should stay in the object's
-    namespace.
+    """When a reconcile calls `patch`, `patch_status` and `apply`, the metric `informer_writes_total` should count each
+    under its own `verb` label. The test also checks that an Event defaults to Normal, and that LISTs for a single
+    object stay in its namespace.
     """
     registry = CollectorRegistry()
 
@@ -60,7 +60,7 @@ def patching(patch):
 
 
 @pytest.mark.usefixtures("child")
-async def test_noop_is_proven_by_the_informer_of_the_objects_namespace(server):
+async def test_noop_patch_is_skipped_using_the_cache_of_the_right_namespace(server):
     """When two ConfigMap informers watch different namespaces, `patch_object` should consult the one for the target's
     namespace, and skip a patch that would change nothing.
     """

@@ -177,8 +177,8 @@ async def play(scene: Scenario, server: Simulation, api: Any) -> None:
 @given(SCENARIOS)
 @example(Scenario([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
 def test_generated_drains_are_safe_and_end_by_the_deadline(scene: Scenario) -> None:
-    """When workloads, outages and restarts are generated, it should never finish early, evict only selected pods, and
-    end by the deadline.
+    """When `drain` runs with random workloads, API server outages and restarts, it should end within its timeout and
+    evict only the selected pods. It should never report a node as drained too early.
     """
 
     async def main() -> None:

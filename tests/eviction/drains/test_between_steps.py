@@ -33,9 +33,10 @@ def unblock(server: Simulation) -> None:
 # ---------------------------------------------------------------- the queue of a PDB
 
 
-async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> None:
-    """When node n1 loses first place in the queue for a PDB to a node whose drain began earlier, the `Drainer` should
-    request exactly one reconcile of n1 through `wake`. Node n1 should then report that it waits for its turn.
+async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simulation, api: Any) -> None:
+    """When node n1 is waiting for a PDB and a node whose drain began earlier starts to need that PDB too, the `Drainer`
+    should request exactly one reconcile of n1. The earlier drain goes first, so n1's status should change to "waits for
+    its turn".
     """
     server.nodes(2)
     block(server)
@@ -54,12 +55,11 @@ async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> Non
 
 
 @pytest.mark.parametrize(("allowed", "reason"), [(0, UNTIL_READY), (1, ITS_TURN)], ids=["blocking", "allowing"])
-async def test_reason_behind_an_unreadable_node_follows_the_pdb(
+async def test_second_node_reports_why_it_waits_if_get_of_the_first_fails(
     server: Simulation, api: Any, allowed: int, reason: str
 ) -> None:
-    """When two nodes share a PDB and the GET of the first node fails, `Drainer.step` should still explain why the
-    second waits. The reason is "waits for its turn" if the PDB allows a disruption, and otherwise that another pod must
-    become ready.
+    """When two draining nodes have pods under one PDB and the first node's GET fails, the `Drainer` should report the
+    second node's pod as blocked. The reason should be "waits for its turn" only if the PDB allows a disruption.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
@@ -70,9 +70,10 @@ async def test_reason_behind_an_unreadable_node_follows_the_pdb(
         assert (await drainer.step("n1")).blocked == {"default/web-1": reason}
 
 
-async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulation, api: Any) -> None:
-    """When the first of two nodes is slow to GET and turns out to have only a terminating pod, `drain` should evict the
-    second node's PDB-protected pod as soon as it knows that the first does not need the PDB.
+async def test_second_node_proceeds_once_the_first_has_nothing_to_evict(server: Simulation, api: Any) -> None:
+    """When slow requests finally show that the first of two nodes has only a terminating pod, `drain` should
+    immediately evict the second node's PDB-protected pod. Until then, the PDB's one allowed disruption is reserved for
+    the first node.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -83,9 +84,9 @@ async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulat
     assert evicted_at(server, later) == 3
 
 
-async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
-    """When a PDB starts to allow one disruption during a slow GET of the first waiting node, the disruption should
-    still go to that node and not to the second.
+async def test_first_node_keeps_its_priority_during_a_slow_get(server: Simulation, api: Any) -> None:
+    """When a PDB blocks pods on two nodes and then allows one disruption during a slow GET of the first node, the
+    `Drainer` should still evict the first node's pod.
     """
     block(server)
     first, _ = map(server.pod, server.nodes(2))
@@ -104,9 +105,9 @@ async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
     assert (evicted_at(server, first), set(woken_before_eviction)) == (3.5, {"n0"})
 
 
-async def test_ignored_wake_does_not_delay_the_next_node(server: Simulation, api: Any) -> None:
-    """When the `Drainer` requests another reconcile of a node through `wake` and the operator ignores the request, a
-    second node that waits for the same PDB should get its next disruption without delay.
+async def test_node_that_is_no_longer_reconciled_does_not_delay_the_next(server: Simulation, api: Any) -> None:
+    """When a PDB blocks pods on two nodes and the operator ignores a request to reconcile the first node, the `Drainer`
+    should evict the second node's pod once the PDB allows.
     """
     block(server)
     first, second = map(server.pod, server.nodes(2))
@@ -133,10 +134,11 @@ async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api:
 
 
 @pytest.mark.parametrize("change", ["is used up", "is edited"])
-async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulation, api: Any, change: str) -> None:
-    """When the cached PDB is stale and the server rejects an eviction, `Drainer.step` should take the reason from the
-    response. It should say that another pod must become ready if no disruption is left, but not if the PDB is still
-    being processed.
+async def test_blocked_pod_is_explained_by_the_429_and_not_by_a_stale_pdb(
+    server: Simulation, api: Any, change: str
+) -> None:
+    """When an eviction gets a 429 although the cached PDB allows it, the `Drainer` should use the response to explain
+    why the pod is blocked. It should distinguish a PDB with no disruptions left from one that is still being processed.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     server.pod(*server.nodes(1))
@@ -149,9 +151,9 @@ async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulat
     assert (server.refused, reason == UNTIL_READY) == (1, change == "is used up")
 
 
-async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, api: Any) -> None:
-    """When a blocking PDB allows a disruption at 10 s but another client uses it first, `drain` should still retry the
-    eviction at 30 s as scheduled, and not at 40 s.
+async def test_disruption_taken_by_another_client_does_not_delay_the_retry(server: Simulation, api: Any) -> None:
+    """When a blocking PDB briefly allows a disruption but another client uses it first, `drain` should not restart its
+    retry timer. That timer sends one eviction every 30 s in case the cached PDB is stale.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -189,7 +191,9 @@ async def test_pdb_that_never_blocked_records_no_latency(server: Simulation, api
 
 
 async def test_missing_ready_condition_is_not_reported_as_unready(server: Simulation, api: Any) -> None:
-    """When a blocked pod has no Ready condition, the report should not claim that the pod is not ready."""
+    """When a PDB blocks the eviction of a pod that has no Ready condition, the `Drainer` should not describe that pod
+    as "not ready".
+    """
     block(server)
     server.patch(PODS, server.pod(*server.nodes(1)), {"status": {"conditions": None}})
     async with drainer_of(api) as drainer:
@@ -209,7 +213,7 @@ async def test_report_keeps_the_first_error_message(server: Simulation, api: Any
     assert "etcd is away" in str(await failing_drain(api, "n0", timeout=10))
 
 
-async def test_each_failing_pdb_counts_as_one_blocked_key(server: Simulation, api: Any) -> None:
+async def test_gauge_counts_failed_evictions_once_per_pdb(server: Simulation, api: Any) -> None:
     """When the evictions of three pods on one node fail and those pods belong to two PDBs, the `eviction_blocked_keys`
     gauge should be 2: one per PDB, and not one per pod.
     """
@@ -317,8 +321,8 @@ async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, a
 
 
 async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, api: Any) -> None:
-    """When the PDB informer fails to start and its retry is already overdue by the end of a slow `Drainer.step` call,
-    that call should request a requeue after one second.
+    """When a `Drainer` fails to list PDBs and a slow eviction then outlasts the backoff for that LIST, it should
+    request a requeue after one second.
     """
     server.pod(*server.nodes(1), stops_after=None)
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
@@ -328,8 +332,8 @@ async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, a
 
 
 async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: Any) -> None:
-    """When a `Drainer` has to poll because RBAC forbids watching pods, and a GET of the node fails, `step` should
-    request a requeue after one second. This holds even though a PDB blocks the node's only pod.
+    """When a `Drainer` polls a node because RBAC forbids watching pods, and the node's GET fails, it should request a
+    requeue after one second.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -372,7 +376,7 @@ async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, 
     assert times_of(server, match("patch", NODES)) == [0, 1, 3, 7, 15]
 
 
-async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation, api: Any) -> None:
+async def test_pod_on_an_unreachable_node_is_not_also_reported_as_skipped(server: Simulation, api: Any) -> None:
     """When a node becomes unreachable while a pod terminates, the drain's result should list that pod only under
     `unconfirmed` (no kubelet confirmed that it stopped), and not also under `skipped`.
     """
@@ -383,8 +387,8 @@ async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation
 
 
 async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any) -> None:
-    """When the kubelet updates the node's status between two `Drainer.step` calls, the second call should still list
-    the pod that the first call evicted.
+    """When the kubelet updates a node's status during its drain, the `Drainer` should still include a previously
+    evicted pod in its next progress report.
     """
     server.pod(*server.nodes(1), stops_after=None)
     async with drainer_of(api) as drainer:
@@ -404,9 +408,9 @@ async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation,
     assert times_of(server, match("patch", NODES)) == [0, 2]
 
 
-async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, api: Any) -> None:
-    """When a node is uncordoned during its drain, the `Drainer` should keep reacting to its pods. An update of a pod
-    that tolerates the cordon should still request a reconcile through `wake`.
+async def test_pod_update_after_an_uncordon_still_requests_a_reconcile(server: Simulation, api: Any) -> None:
+    """When someone uncordons a node during its drain and one of its pods is then updated, the `Drainer` should still
+    request a reconcile of that node.
     """
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
@@ -426,9 +430,8 @@ async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, ap
 
 
 async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When two nodes are drained in sequence and each already has a replica that tolerates the cordon, `drain` should
-    evict both. It should not mistake the second replica for the first one's replacement, which would be allowed to
-    stay.
+    """When two nodes are drained in sequence and each already runs a replica that tolerates the cordon, `drain` should
+    evict both replicas. A drain spares such a pod only if it was created to replace an evicted pod.
     """
     nodes = server.nodes(2)
     for node in nodes:
@@ -438,8 +441,9 @@ async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, 
 
 
 async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When a malformed pod becomes readable only after another replica's eviction, `drain` should evict it too.
-    Although the pod tolerates the cordon, it is not a newly created replacement, which would be allowed to stay.
+    """When a malformed pod that tolerates the cordon becomes decodable after another replica's eviction, `drain` should
+    evict it too. It must not be mistaken for that replica's replacement, which a drain spares to avoid evicting
+    forever.
     """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -451,7 +455,7 @@ async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: An
 
 
 async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) -> None:
-    """When RBAC forbids watching pods and an unrelated pod that tolerates the cordon appears on the node, `drain`
+    """When RBAC forbids watching pods and a new debug pod lands on a draining node by tolerating the cordon, `drain`
     should find that pod by polling and evict it.
     """
     server.pod(*server.nodes(1), stops_after=5)
@@ -492,9 +496,9 @@ async def test_last_replica_waits_for_an_externally_deleted_one(
     assert evicted_at(server, last) == seconds
 
 
-async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation, api: Any) -> None:
-    """When `Drainer.forget` abandons a node whose evicted replica is still terminating, a `Drainer` with
-    `keep_one_ready=True` should still delay evicting that workload's last ready pod on another node.
+async def test_last_ready_pod_is_kept_after_another_drain_is_abandoned(server: Simulation, api: Any) -> None:
+    """When one of two replicas is evicted and its node's drain is then abandoned, a `Drainer` with
+    `keep_one_ready=True` should still delay evicting the other replica on a second node.
     """
     for node in server.nodes(2):
         server.pod(node, stops_after=9)
@@ -516,9 +520,11 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
 
 
 @pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
-async def test_an_evicted_replica_is_forgotten(server: Simulation, api: Any, pause: int, lists: int) -> None:
-    """When a workload's previous eviction was over ten minutes ago, a `Drainer` with `keep_one_ready=True` should evict
-    the next replica without first listing pods to check that the previous one was replaced.
+async def test_replacement_is_not_looked_for_ten_minutes_after_an_eviction(
+    server: Simulation, api: Any, pause: int, lists: int
+) -> None:
+    """When one replica was evicted over ten minutes ago, a `Drainer` with `keep_one_ready=True` should evict the next
+    without looking for a replacement pod. After only one minute, it should still look.
     """
     for node in server.nodes(3)[:2]:
         server.pod(node)
@@ -543,9 +549,11 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
 
 
 @pytest.mark.parametrize("uncordoned", [False, True])
-async def test_failed_read_keeps_a_cordoned_node_detaching(server: Simulation, api: Any, uncordoned: bool) -> None:
-    """When a drain waits only for volumes to detach and a GET of the node fails, `Drainer.step` should keep reporting
-    `detaching=True`. If the node was uncordoned meanwhile, it should report False.
+async def test_wait_for_volumes_is_still_reported_after_a_failed_get(
+    server: Simulation, api: Any, uncordoned: bool
+) -> None:
+    """When a `Drainer` is waiting only for a node's volumes to detach and the node's GET fails, it should keep
+    reporting `detaching=True`. If a watch event has shown that the node was uncordoned, it should report False.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
@@ -560,8 +568,10 @@ async def test_failed_read_keeps_a_cordoned_node_detaching(server: Simulation, a
     assert (progress.detaching, progress.requeue) == (not uncordoned, Requeue.after(1))
 
 
-async def test_unchecked_volumes_are_named_from_the_node_status(server: Simulation, api: Any) -> None:
-    """When VolumeAttachments can never be listed, the report should name the volumes in the node's status."""
+async def test_volumes_come_from_node_status_if_listing_attachments_fails(server: Simulation, api: Any) -> None:
+    """When every LIST of VolumeAttachments fails, `drain` should use the node's status to report which volumes are
+    still attached.
+    """
     server.nodes(1)
     server.attach("n0", "disk", 0)
     server.faults.add(match("list", ATTACHMENTS), INTERNAL_ERROR, times=None)
@@ -569,8 +579,8 @@ async def test_unchecked_volumes_are_named_from_the_node_status(server: Simulati
 
 
 async def test_forbidden_claims_do_not_delay_the_drain(server: Simulation, api: Any) -> None:
-    """When a node has only two DaemonSet pods and RBAC forbids reading their PVCs, `drain` should not wait for their
-    volumes to detach.
+    """When all of a node's attached volumes belong to DaemonSet pods, `drain` should finish at once, even if RBAC
+    forbids reading their PVCs. DaemonSet pods stay on the node, so their volumes will not detach.
     """
     for node in server.nodes(1) * 2:
         server.pod(node, "agent", owner="DaemonSet", detaches_after=1)

@@ -40,8 +40,8 @@ PODS = st.builds(
 def test_disruptions_are_granted_in_order_up_to_the_limit(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
-    """When several nodes wait for one PDB, `decide` should hand out its allowed disruptions in node order without
-    exceeding them, and schedule a recheck if no pod can be evicted yet.
+    """When a PDB allows some disruptions and covers pods on several draining nodes, the drain should pick at most that
+    many pods, starting with the first node. If no pod can be evicted yet, the drain should schedule a recheck.
     """
     queue = BudgetQueue({}, probe_at, uncounted)
     for rank, pods in reversed(list(enumerate(nodes))):
@@ -93,9 +93,9 @@ def test_restarted_drain_moves_to_the_back() -> None:
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
 def test_only_idle_decisions_are_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
-    """When `decide` finds that all pods queued for a PDB must simply keep waiting, it should mark its result as
-    cacheable (`is_idle`). It should not if a pod can be evicted, an eviction is in flight, or a node's reconcile is
-    overdue.
+    """When a drain decides that all pods under a PDB must keep waiting, it should mark that decision as cacheable
+    (`is_idle`). A decision is not cacheable if a pod is evictable, an eviction is in flight, or a node's drain has
+    stalled.
     """
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))

@@ -73,9 +73,9 @@ async def test_the_other_drainer_keeps_working(server, factory):
     assert (factory.informers, server.cordoned("n0")) == ([], True)
 
 
-async def test_blocked_nodes_are_given_up(server, factory):
-    """When a `Drainer` is closed while a PDB blocks its nodes, it should remove their retry delays from the throttle,
-    and never again request a reconcile through its `wake` callback.
+async def test_close_cancels_the_retries_of_blocked_evictions(server, factory):
+    """When a `Drainer` is closed while a PDB blocks its evictions, it should never request another reconcile. It should
+    also remove its retry delays from the rate limiter (`EvictionThrottle`) that the caller passed in.
     """
     server.budget("web", 0)
     woken, throttle = [], EvictionThrottle(clock=asyncio.get_running_loop().time)

@@ -42,7 +42,9 @@ async def failing_drain(api: Any, nodes: Any, **options: Any) -> DrainError:
 async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
     server: Simulation, client: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a node is drained, it should return once the pods are gone, and leave DaemonSets, static pods and other nodes."""
+    """When `drain` is called for one node, it should leave DaemonSet pods, static pods and other nodes' pods running,
+    and return once the evicted pods are gone.
+    """
     server.nodes(2)
     web = server.pod("n0", stops_after=17)
     stay = [server.pod("n0", "agent", owner="DaemonSet"), server.pod("n0", "etcd", owner="Node"), server.pod("n1")]
@@ -82,7 +84,9 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
 
 
 async def test_on_cordon_is_called_once_per_newly_cordoned_node(server: Simulation, api: Any) -> None:
-    """When some nodes are already cordoned, it should call `on_cordon` once for each of the other nodes."""
+    """When some nodes are already cordoned, `drain` should call its `on_cordon` callback only for nodes that it cordons
+    itself, once each. That includes a node that someone uncordons during the drain.
+    """
     nodes, reports = server.nodes(3), list[str]()
     for node in ("n1", "n2"):
         await cordon(api, node)
@@ -124,7 +128,9 @@ async def test_drain_finishes_without_working_watches(server: Simulation, api: A
 
 
 async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, api: Any) -> None:
-    """When pods cannot be listed, the node should not count as empty, and the requests should back off."""
+    """When every LIST of a node's pods fails, `drain` should retry with backoff until it times out, instead of treating
+    the node as empty.
+    """
     server.faults.add(match("list", PODS), INTERNAL_ERROR, times=None)
     assert "n0: time is up; 500 InternalError: list pods.v1: etcd is away" in str(
         await failing_drain(api, server.nodes(1))
@@ -149,7 +155,9 @@ async def test_invalid_pod_fails_the_drain_before_the_timeout(
 
 
 async def test_same_name_pod_on_another_node_is_ignored(server: Simulation, api: Any) -> None:
-    """When a StatefulSet's pod is back on another node under its name, it should be neither waited for nor evicted."""
+    """When a StatefulSet recreates an evicted pod with the same name on another node, `drain` should neither evict the
+    new pod nor wait for it.
+    """
     server.nodes(2)
     name = server.pod("n0", owner="StatefulSet")
     server.pod("n0", stops_after=3)
@@ -159,7 +167,9 @@ async def test_same_name_pod_on_another_node_is_ignored(server: Simulation, api:
 
 
 async def test_pod_selector_limits_the_drain(server: Simulation, api: Any) -> None:
-    """When `pod_selector` is set, it should ignore other pods, but wait for a terminating pod that loses its label."""
+    """When `drain` is given a `pod_selector`, it should evict only matching pods. It should keep waiting for an evicted
+    pod that loses its labels while it terminates.
+    """
     server.nodes(1)
     db, bare = server.pod("n0", "db", stops_after=9), server.pod("n0", owner="")
 
@@ -231,7 +241,9 @@ async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: 
 
 @pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
 async def test_hanging_request_ends_at_the_timeout(server: Simulation, api: Any, verb: str) -> None:
-    """When a request gets no response, it should end at the timeout."""
+    """When the API server never responds to a get, patch, list or eviction request, `drain(timeout=12)` should fail
+    after 12 s instead of hanging.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(match(verb), faults.NoAnswer(), times=None)
     assert "time is up" in str(await failing_drain(api, "n0", timeout=12))
@@ -277,7 +289,9 @@ async def test_permanent_failure_ends_only_its_own_node(server: Simulation, api:
 async def test_missing_permission_is_reported_quickly(
     server: Simulation, api: Any, resource: Resource, verb: str
 ) -> None:
-    """When an RBAC permission is missing, it should report that within seconds, but tolerate two transient 403s."""
+    """When `drain` lacks a required RBAC permission, it should fail within three seconds and name the forbidden verb.
+    Two transient 403s should not make it fail.
+    """
     server.pod(*server.nodes(1))
     server.forbid(resource, verb)
     assert f"cannot {verb} resource" in str(await failing_drain(api, "n0"))
@@ -288,7 +302,9 @@ async def test_missing_permission_is_reported_quickly(
 
 
 async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulation, api: Any) -> None:
-    """When the server is unavailable from the start, it should keep retrying if it has a timeout, and otherwise fail."""
+    """When the API server returns only 500s from the start, `drain` should keep retrying if the caller set a timeout.
+    Without a timeout, `drain` should fail instead of retrying forever.
+    """
     server.nodes(1)
     server.faults.add(match(), INTERNAL_ERROR, times=None)
     assert "not cordoned" in str(await failing_drain(api, "n0", timeout=None))
@@ -297,11 +313,12 @@ async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulati
 
 
 @pytest.mark.parametrize(("given", "sent"), [(None, None), (7, 7), (0, 1)])
-async def test_lossy_evictions_require_their_flags(
+async def test_unmanaged_pod_with_emptydir_needs_more_than_force(
     server: Simulation, api: Any, given: int | None, sent: int | None
 ) -> None:
-    """When a node has an unmanaged pod with an `emptyDir`, `drain` should evict nothing unless both `force` and
-    `delete_emptydir_data` are set. It should also send `grace_period=0` as 1 s, to avoid a force deletion.
+    """When a node has an unmanaged pod with an `emptyDir`, `drain(force=True)` should evict nothing unless
+    `delete_emptydir_data` is also set. The evictions should then carry the caller's `grace_period`, with 0 raised to 1
+    s to avoid a force deletion.
     """
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
@@ -361,8 +378,8 @@ WAYS_TO_UNBLOCK: dict[str, Callable[[Simulation], object]] = {
 @pytest.mark.long
 @pytest.mark.parametrize("opening", WAYS_TO_UNBLOCK)
 async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api: Any, opening: str) -> None:
-    """When a PDB can never allow a disruption, `drain` should try each of its pods once, and then only one pod every 30
-    s across all nodes. It should finish as soon as the PDB stops blocking.
+    """When a PDB requires all replicas to stay available, `drain` should try to evict each replica once, and then only
+    one every 30 s across all nodes. The drain should finish as soon as the PDB is relaxed or deleted.
     """
     nodes = server.nodes(3)
     server.budget("db", 0)
@@ -428,8 +445,8 @@ async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: An
 
 
 async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
-    """When the first LIST of PDBs gets a 403, as from an API server that is starting, `drain` should take at most a
-    second longer than the PDB requires.
+    """When the first LIST of PDBs gets a 403, as from an API server that is starting, draining three PDB-protected pods
+    should take at most one second longer than usual.
     """
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
@@ -441,8 +458,8 @@ async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation,
 
 @pytest.mark.long
 async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
-    """When a database's PDB blocks the first two of six nodes, `drain` should finish the other four as quickly as
-    without that block, even though all six share other PDBs.
+    """When a database's PDB blocks pods on the first two of six nodes, `drain` should finish the other four without
+    extra delay. This holds although all six nodes also run PDB-protected web and cache pods.
     """
 
     async def done_at(*, blocked: bool) -> dict[str, float]:
@@ -474,7 +491,9 @@ async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation
 
 @pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
 async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulation, api: Any, way: str) -> None:
-    """When a PDB blocks a ready pod and two that are not, only those two should get the advice on `AlwaysAllow`."""
+    """When a PDB blocks the eviction of one ready pod and two unready pods, the drain's message should suggest
+    `unhealthyPodEvictionPolicy: AlwaysAllow` only for the unready pods.
+    """
     ready, *crashing = [server.pod(node) for node in server.nodes(1) * 3]
     for pod in crashing:
         server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
@@ -495,7 +514,9 @@ async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulatio
 
 
 async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -> None:
-    """When a webhook denies the eviction of a pod that is not ready, no change of a PDB should be advised."""
+    """When a webhook denies the eviction of an unready pod, the error from `drain` should not suggest
+    `unhealthyPodEvictionPolicy: AlwaysAllow`. That setting helps an unready pod only if a PDB blocks it.
+    """
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
     server.evictions.deny("later")
@@ -539,11 +560,11 @@ async def test_forbidden_pdbs_fall_back_to_the_throttle(
 
 
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
-async def test_old_tolerating_pod_seen_late_is_evicted(
+async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
 ) -> None:
-    """When `drain` notices an old pod late, for example because it only now matches `pod_selector`, it should evict it.
-    Although the pod tolerates the cordon, it is not a newly created replacement, which would be allowed to stay.
+    """When an existing pod that tolerates the cordon becomes decodable or starts to match `pod_selector` mid-drain,
+    `drain` should evict that pod. Tolerating the cordon exempts only pods that were created to replace an evicted pod.
     """
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
@@ -577,8 +598,8 @@ async def test_unreachable_node_leaves_pods_unconfirmed(
 
 
 async def test_dry_run_reports_without_changing_anything(server: Simulation, api: Any) -> None:
-    """When `dry_run` is set, it should change nothing, return at once, and report which pods would be evicted or
-    blocked.
+    """When `drain` is called with `dry_run=True`, it should change nothing, return at once, and report which pods would
+    be evicted or blocked.
     """
     server.pod(*server.nodes(1))
     server.pod("n0", "db")
@@ -594,7 +615,7 @@ async def test_dry_run_reports_without_changing_anything(server: Simulation, api
 
 
 @pytest.mark.parametrize("callback", [True, False])
-async def test_progress_reports_changes_and_the_log_repeats(
+async def test_status_is_reported_on_change_or_else_logged_every_minute(
     server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a PDB blocks `drain` for minutes, `on_progress` should be called only when the status changes. Without that

@@ -71,9 +71,9 @@ async def test_unrelated_pdbs_add_no_selector_tests(work: Counter[str]) -> None:
     assert many["selects"] <= 2 * few["selects"]  # the number of steps depends on how events are batched
 
 
-async def test_unchanged_queues_are_not_decided_again(work: Counter[str]) -> None:
-    """When 40 unchanged PDBs block some of a node's pods, evicting its other pods should not make the drain recompute
-    (with `decide`) which pod goes next for each of those PDBs.
+async def test_eviction_cost_does_not_grow_with_unchanged_blocking_pdbs(work: Counter[str]) -> None:
+    """When 40 unchanged PDBs block some of a node's pods, the drain should not re-evaluate those PDBs each time it
+    evicts another pod.
     """
     few, many = [await work_for_four_evictions(work, blocking=count) for count in (1, 40)]
     assert 0 < many["decide"] <= few["decide"] + 10
@@ -116,7 +116,9 @@ SELECTORS = st.none() | st.fixed_dictionaries(
 @settings(max_examples=60)
 @given(changes=st.lists(st.tuples(st.sampled_from("pqrs"), st.booleans(), SELECTORS), max_size=8), labels=LABELS)
 def test_index_agrees_with_a_full_scan(changes: list[tuple[str, bool, object]], labels: dict[str, str]) -> None:
-    """When PDBs are added, changed and removed, the index should find what testing every selector finds, and not leak."""
+    """When PDBs are added, changed and removed, looking up a pod's PDBs in the drain's label index should give the same
+    result as a linear search. Once all PDBs are removed, the index should be empty.
+    """
     budgets, current = KnownBudgets(), dict[str, KnownBudget]()
     for name, exists, selector in changes:
         assert budgets.remove(("a", name)) is current.pop(name, None)

@@ -17,9 +17,9 @@ from .test_commands import FORBIDDEN, failing_drain
 SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
 
 
-async def test_rejection_count_restarts_for_another_kind(server: Simulation, api: Any) -> None:
+async def test_rejection_count_restarts_when_the_error_changes(server: Simulation, api: Any) -> None:
     """When a pod's eviction is rejected twice for overlapping PDBs and then twice with 403, `drain` should keep
-    retrying, because the first two do not count towards the limit of three 403s in a row.
+    retrying and succeed. It gives up after three 403s in a row, but other errors do not count towards those three.
     """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, SEVERAL, times=2)
@@ -43,7 +43,9 @@ async def test_a_pause_applies_to_every_pod(server: Simulation, api: Any) -> Non
 
 
 async def test_missing_pod_is_not_reported_as_evicted(server: Simulation, api: Any) -> None:
-    """When the response says that the pod no longer exists, the drain should not claim to have evicted it."""
+    """When an eviction gets a 404 because someone else has just deleted the pod, `drain` should succeed without listing
+    that pod as evicted.
+    """
     pod = server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(2), times=None)
     server.later(1, server.remove, pod)
@@ -101,7 +103,7 @@ async def test_denied_pod_is_retried_every_five_seconds(
     assert times_of(server, EVICTION) == times
 
 
-async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api: Any) -> None:
+async def test_retry_after_of_a_second_webhook_denial_is_honored(server: Simulation, api: Any) -> None:
     """When a webhook denies an eviction twice, the second time with `Retry-After: 50`, `drain` should wait the full 50
     s instead of the usual 5 s.
     """
@@ -113,9 +115,9 @@ async def test_retry_after_is_honored_on_an_early_retry(server: Simulation, api:
     assert times_of(server, EVICTION) == [0, 5, 55]
 
 
-async def test_retry_after_of_a_pdb_does_not_postpone_the_next_probe(server: Simulation, api: Any) -> None:
-    """When an eviction at 28 s gets a 429 with `Retry-After: 10` because its PDB is "still being processed", `drain`
-    should still make its regular retry at 30 s.
+async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server: Simulation, api: Any) -> None:
+    """When `drain` is retrying a PDB-blocked eviction every 30 s, it should keep that schedule even if an extra attempt
+    gets `Retry-After: 10` because the PDB is "still being processed".
     """
     server.pod(*server.nodes(1))
     server.budget("web", 0)

@@ -49,11 +49,11 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 
 @pytest.mark.parametrize("arrives_at", [0, 6], ids=["before the drain", "during it"])
 @pytest.mark.parametrize("app", ["web", "operator"])
-async def test_tolerating_pod_that_replaces_nothing_must_leave(
+async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
     server: Simulation, api: Any, arrives_at: int, app: str
 ) -> None:
-    """When a pod tolerates the cordon but was not created to replace an evicted pod, `drain` should not leave it on the
-    node. If a PDB blocks that pod, the drain should fail.
+    """When a PDB blocks the eviction of a pod that tolerates the cordon, `drain` should fail instead of skipping that
+    pod. Such a pod may stay only if it was created to replace an evicted pod.
     """
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
@@ -99,8 +99,8 @@ async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation
 
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
-    """When two pods that tolerate the cordon land on a drained node while another node is still draining, `drain`
-    should notice both. It should leave the one that replaces an evicted pod, and evict the unrelated one.
+    """When a new pod that tolerates the cordon lands on a drained node while another node is still draining, `drain`
+    should evict it. An evicted pod's replacement should stay, because it could keep coming back.
     """
     nodes = server.nodes(2)
     server.pod("n0", "db")
@@ -132,8 +132,9 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
-    """When a PDB will block a pod until a system-critical pod is gone, `drain` should not deadlock by saving the
-    critical pod for last. It should evict the critical pod once the pods without a PDB are gone.
+    """When only a PDB-blocked pod and a system-critical pod remain, `drain` should evict the critical pod, although
+    such pods normally go last. Waiting would deadlock here, because the PDB is deleted only after the critical pod is
+    gone.
     """
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
@@ -157,8 +158,8 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
 async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     server: Simulation, api: Any, options: Any, asked_at: int
 ) -> None:
-    """When a PDB blocks an ordinary pod until a replacement is ready, `drain` should postpone evicting a
-    system-critical pod for at most half its timeout, or ten minutes if it has no timeout.
+    """When a PDB keeps blocking an ordinary pod, `drain(timeout=100)` should evict a system-critical pod after 50 s.
+    Critical pods normally go last, but wait only for half the timeout, or ten minutes if there is none.
     """
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
@@ -169,9 +170,9 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     assert [at for at, _, name in server.evicted if name == dns] == [pytest.approx(asked_at)]
 
 
-async def test_pod_matching_last_waits_even_until_the_timeout(server: Simulation, api: Any) -> None:
-    """When a PDB blocks an ordinary pod until the timeout, `drain` should still evict a system-critical pod. It should
-    never evict a pod that the caller asked to evict last, with the `last` label selector.
+async def test_pod_to_be_evicted_last_stays_while_another_pod_is_blocked(server: Simulation, api: Any) -> None:
+    """When `drain(last="app=storage")` is told to evict storage pods last and a PDB keeps blocking an ordinary pod, it
+    should time out without evicting the storage pod. A pod that is merely system-critical should still be evicted.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -191,8 +192,8 @@ async def test_pod_matching_last_waits_even_until_the_timeout(server: Simulation
 async def test_one_replica_stays_ready(
     server: Simulation, api: Any, nodes: int, owner: str, ready_after: int, seconds: int
 ) -> None:
-    """When all replicas of an app without a PDB are on drained nodes, the last should wait until a replacement is
-    ready.
+    """When all replicas of a workload without a PDB run on nodes that are drained together, `drain` should delay
+    evicting the last replica until a replacement pod is ready.
     """
     names, ready = server.nodes(nodes), record_ready_counts(server, "web")
     for name in names:
@@ -217,8 +218,8 @@ async def test_one_replica_stays_ready(
 async def test_last_replica_is_evicted_without_a_replacement(
     server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
 ) -> None:
-    """When one of two replicas is evicted and no replacement becomes ready, `drain` should eventually stop waiting and
-    evict the other replica before the timeout.
+    """When `drain` has evicted one of two replicas and no replacement pod becomes ready, it should eventually evict the
+    other too. It tries to keep one replica ready, but only for a limited time.
     """
     for name in server.nodes(2):
         server.pod(name, stops_after=10, moves_to=moves_to)
@@ -272,8 +273,8 @@ async def test_slow_termination_still_meets_the_timeout(
     limit: int,
     asked_at: int,
 ) -> None:
-    """When two replicas take longer than their grace period to terminate and no replacement is ready in time, `drain`
-    should still evict the second replica early enough to meet its timeout.
+    """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should still finish within its
+    timeout, even if the workload's pods overrun their grace period.
     """
     for name in server.nodes(2):
         server.pod(
@@ -284,11 +285,12 @@ async def test_slow_termination_still_meets_the_timeout(
 
 
 @pytest.mark.parametrize(("stops_after", "asked_at"), [(35, 45), (36, 40)], ids=["on time", "late"])
-async def test_the_other_replica_shows_how_long_pods_need(
+async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
-    """When the first of two replicas overruns its grace period by more than five seconds, `drain` should expect the
-    second to be slow too. It should stop waiting for a replacement sooner, to meet its timeout.
+    """When the first of two replicas overruns its grace period by more than five seconds, `drain` should evict the
+    second sooner. It delays that eviction to avoid downtime, but must leave time for another slow termination before
+    its timeout.
     """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
@@ -300,7 +302,9 @@ async def test_the_other_replica_shows_how_long_pods_need(
 async def test_quick_replacement_keeps_one_pod_ready(
     server: Simulation, api: Any, limit: int, has_critical_pods: bool
 ) -> None:
-    """When the timeout is short but the replacement is ready within seconds, the app should keep a ready pod."""
+    """When a workload's two replicas are on two draining nodes and new pods become ready within seconds, `drain` should
+    keep one pod ready throughout, even with a short timeout.
+    """
     nodes, ready = server.nodes(2), record_ready_counts(server, "web")
     for name in nodes:
         server.pod(name, stops_after=10, moves_to=("spare", 3))
@@ -311,8 +315,8 @@ async def test_quick_replacement_keeps_one_pod_ready(
 
 
 async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulation, api: Any) -> None:
-    """When a workload has a ready pod on a node that is not being drained, or has all its pods on one node, `drain`
-    should evict its pods without waiting for a replacement.
+    """When a workload also has a ready replica outside the draining nodes, or runs entirely on one node, `drain` should
+    evict the workload's pods at once. Otherwise it would keep one pod running until a replacement is ready.
     """
     for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
         server.pod(node, app)
@@ -321,8 +325,9 @@ async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulat
 
 
 async def test_deployment_revisions_count_as_one_workload(server: Simulation, api: Any) -> None:
-    """When two pods belong to different ReplicaSets of one Deployment, `drain` should report that the Deployment's last
-    ready pod waits for a replacement.
+    """When two draining nodes run pods from different ReplicaSets of one Deployment, `drain` should treat them as one
+    workload. After evicting one pod, it should report that the other is the Deployment's last ready pod and waits for a
+    replacement.
     """
     reports: list[NodeProgress] = []
     for node in server.nodes(2):
@@ -360,7 +365,9 @@ async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, 
 async def test_brief_pdb_overlap_is_retried_quickly(
     server: Simulation, api: Any, seconds: float, may_read_budgets: bool
 ) -> None:
-    """When two PDBs briefly select a pod, it should evict the pod within a second after the overlap ends."""
+    """When a pod cannot be evicted because two PDBs briefly select it, `drain` should evict the pod within a second
+    after one PDB is deleted.
+    """
     server.pod(*server.nodes(1))
     server.budget("web", 1)
     server.create(BUDGETS, budget("old", {"app": "web"}, allowed=0))
@@ -372,8 +379,8 @@ async def test_brief_pdb_overlap_is_retried_quickly(
 
 
 async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, api: Any) -> None:
-    """When RBAC forbids reading PDBs, one of a pod's two PDBs is deleted and the other still blocks, the `Drainer`
-    should slow its retries from 1 s to the normal 30 s.
+    """When an eviction is rejected first for overlapping PDBs and then by the one remaining PDB, the `Drainer` should
+    retry after 1 s and 30 s respectively. Here it has only the responses to go by, because RBAC forbids reading PDBs.
     """
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
@@ -405,7 +412,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     server: Simulation, api: Any, obstacle: str, seconds: float
 ) -> None:
-    """When reading PDBs is forbidden, it should retry a blocked eviction every five seconds."""
+    """When RBAC forbids reading PDBs, `drain` should retry a rejected eviction every five seconds, as kubectl does."""
     for node in server.nodes(1) * 4:
         server.pod(node)
     server.forbid(BUDGETS)
@@ -434,8 +441,9 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a PDB blocks an eviction, `drain(dry_run=True)` should succeed only if the PDB's status shows that more
-    ready pods would unblock it. With `strict=True`, the PDB must actually allow the eviction before the timeout.
+    """When a PDB blocks an eviction, `drain(dry_run=True)` should succeed only if the PDB's status shows that the block
+    is temporary. With `strict=True`, it should instead retry the dry-run eviction, and succeed only if that is accepted
+    within `timeout`.
     """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
@@ -453,8 +461,9 @@ async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
 async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     server: Simulation, api: Any, grace_period: int | None, asked: int
 ) -> None:
-    """When a pod is already terminating, `drain` should evict it only if `grace_period` is shorter than the pod's own.
-    The timeout error should then explain that the kubelet keeps the original grace period.
+    """When a pod is already terminating, `drain` should evict it only if `grace_period` would lower the pod's
+    `deletionGracePeriodSeconds`. If the drain then times out, its error should explain that the kubelet ignores the
+    lowered value.
     """
     pod = server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None)
     server.delete(PODS, pod)
@@ -468,7 +477,9 @@ async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
 async def test_disable_eviction_deletes_pods_despite_pdbs(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When `disable_eviction` is set, it should warn and delete pods by UID despite their PDB, except in a dry run."""
+    """When `drain` is called with `disable_eviction=True`, it should delete pods with a UID precondition and warn that
+    PDBs are bypassed. A dry run should warn too, but delete nothing.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     uid = server.get(PODS, pod)["metadata"]["uid"]
@@ -541,8 +552,8 @@ async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api:
 
 @pytest.mark.parametrize("restart_at", [0, 2])
 async def test_unattached_claim_does_not_hide_a_detaching_volume(server: Simulation, api: Any, restart_at: int) -> None:
-    """When RBAC forbids reading PVCs and a DaemonSet pod has a PVC that needs no attachment, such as NFS, `drain`
-    should still wait for an evicted pod's volume to detach.
+    """When RBAC forbids reading PVCs, `drain` should still wait for an evicted pod's volume to detach. It must not
+    assume that this volume belongs to a remaining DaemonSet pod, whose NFS PVC needs no attachment.
     """
     server.pod(*server.nodes(1), "db", detaches_after=5)
     server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
@@ -556,7 +567,9 @@ async def test_unattached_claim_does_not_hide_a_detaching_volume(server: Simulat
     "deleted_at", [1, 11, 14], ids=["before its turn", "while its pod ends", "while its volume detaches"]
 )
 async def test_deleted_node_is_done_once_its_pods_are_gone(server: Simulation, api: Any, deleted_at: int) -> None:
-    """When a node is deleted during its drain, it should be done once its pods are gone."""
+    """When a Node object is deleted during a drain, `drain` should report that node as drained once the node's pods are
+    gone.
+    """
     server.nodes(2)
     server.pod("n0", "db", stops_after=10)
     server.pod("n1", stops_after=2, detaches_after=900 if deleted_at > 12 else None)
@@ -566,8 +579,8 @@ async def test_deleted_node_is_done_once_its_pods_are_gone(server: Simulation, a
 
 
 async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, api: Any) -> None:
-    """When `drain` is cancelled before it has reported any progress, it should still call `on_progress` once, listing
-    the evicted pod and the pod whose eviction is in flight.
+    """When `drain` is cancelled after one eviction has succeeded and while a second awaits its response, it should
+    still report both pods in one call to `on_progress`.
     """
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(match("create", name=second), faults.NoAnswer())
@@ -580,8 +593,8 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
 
 
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
-    """When the LIST that looks for an evicted replica's replacement keeps failing, `drain` should assume that one is
-    starting. It should keep the workload's last replica running for half the timeout.
+    """When `drain(timeout=100)` has evicted one of two replicas and cannot list pods to find a replacement, it should
+    keep the other replica running for half that timeout. A replacement may be starting unseen.
     """
     for name in server.nodes(2):
         server.pod(name)

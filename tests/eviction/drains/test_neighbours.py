@@ -47,8 +47,8 @@ async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
 
 
 async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> None:
-    """When an eviction is accepted but the pod keeps running, `drain` should use the PDB's disruption for another pod,
-    and repeat the first eviction after 30 s.
+    """When an eviction is accepted but the pod keeps running, `drain` should repeat that eviction after 30 s. Meanwhile
+    it should evict a second pod under the same PDB, which still allows one disruption.
     """
     server.budget("web", 1)
     first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
@@ -123,8 +123,8 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 async def test_migrating_pod_is_tried_once_and_again_when_finished(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
-    """When an eviction request makes a webhook start a live migration, as in KubeVirt, a drain should send one for each
-    pod immediately, despite the blocking PDB. It should send another once the pod has completed.
+    """When PDBs forbid all disruptions but a webhook live-migrates pods on eviction requests, as in KubeVirt, a drain
+    should immediately request each pod's eviction. It should repeat the request once the pod has completed.
     """
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
@@ -154,12 +154,12 @@ async def test_status_updates_do_not_postpone_probes(server: Simulation, api: An
 
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
-async def test_fake_blocking_pdb_is_not_stuck_by_default(
+async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When a test creates a PDB with the helper `budget(allowed=0)`, a drain should see a temporary block and wait
-    without evicting. With `expected=2`, the PDB needs all its pods and blocks permanently, so each pod should be tried
-    once.
+    """When a PDB comes from the test helper `budget(allowed=0)`, a drain should treat the block as temporary and wait.
+    If all of the PDB's `expectedPods` are already healthy, waiting cannot help, so the drain should try each eviction
+    once in case a webhook reacts.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
@@ -169,7 +169,7 @@ async def test_fake_blocking_pdb_is_not_stuck_by_default(
     assert server.refused == asked
 
 
-async def test_unobserved_pdb_causes_no_hot_loop(server: Simulation, api: Any) -> None:
+async def test_pdb_that_is_still_being_processed_causes_no_hot_loop(server: Simulation, api: Any) -> None:
     """When the cached PDB allows a disruption but every eviction gets a 429 saying that the PDB is "still being
     processed", `drain` should send at most ten evictions in 95 s.
     """
@@ -200,8 +200,8 @@ TRANSIENT_FAULTS = {
 @pytest.mark.long
 @pytest.mark.parametrize("stumble", TRANSIENT_FAULTS)
 async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any, stumble: str) -> None:
-    """When two nodes share three PDBs that each allow one disruption, and the first node hits a transient error,
-    `drain` should still give all three disruptions to the first node.
+    """When PDBs allow only enough evictions to empty one of two nodes, `drain` should empty the node that the caller
+    listed first, even after a transient API error or delay.
     """
     nodes = server.nodes(2)
     for app in "abc":
@@ -217,8 +217,9 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
 
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
-    """When PDBs block three pods for different reasons, `drain` should report each pod's own reason: its PDB can never
-    allow a disruption, another pod must become ready, or another node goes first.
+    """When PDBs block three pods for different reasons, `drain` should report each pod's own reason. One pod's PDB can
+    never allow a disruption, one pod waits for a replica to become ready, and one waits behind an earlier node that
+    needs the same PDB.
     """
     nodes = server.nodes(2)
     server.budget("db", 0)
@@ -246,8 +247,8 @@ async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: 
     ],
 )
 async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
-    """When a pod has a system-critical priority class or matches the `last` label selector, `drain` should evict it
-    only after the other pods are gone, and report that reason while it waits.
+    """When a pod is system-critical or matches the label selector passed as `drain(last=...)`, it should be evicted
+    only after the node's other pods are gone. Until then, progress reports should say that the pod "goes last".
     """
     storage, client = server.pod(*server.nodes(1), "storage", **spec), server.pod("n0", stops_after=9)
     reports: list[NodeProgress] = []
@@ -256,9 +257,9 @@ async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: 
     assert reports[0].blocked[f"default/{storage}"] == "goes last, when the other pods are gone"
 
 
-async def test_invalid_pod_keeps_the_last_pod_running(server: Simulation, api: Any) -> None:
-    """When a pod cannot be decoded, `drain(last="app=storage")` should fail at once without evicting the storage pod,
-    which the undecodable pod may still need.
+async def test_undecodable_pod_fails_the_drain_before_storage_is_evicted(server: Simulation, api: Any) -> None:
+    """When `drain` is told to evict a storage pod last and another pod cannot be decoded, it should fail at once
+    without evicting anything. The undecodable pod may still need the storage pod.
     """
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
@@ -317,19 +318,23 @@ async def test_volume_timeout_succeeds_with_a_warning(
 
 
 @pytest.mark.parametrize("why", ["argument", "unreachable"])
-async def test_no_wait_for_volumes(server: Simulation, api: Any, stateful: str, why: str) -> None:
-    """When the volume wait is disabled or the node is unreachable, it should not wait for volumes to detach."""
+async def test_volume_wait_is_skipped_if_disabled_or_the_node_is_unreachable(
+    server: Simulation, api: Any, stateful: str, why: str
+) -> None:
+    """When `wait_for_volumes` is False or a node is unreachable, `drain` should return without waiting for the node's
+    volumes to detach.
+    """
     server.report(stateful, "Unknown" if why == "unreachable" else "True")
     result = await drain(api, stateful, wait_for_volumes=why != "argument")
     assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ("db-0",) if why == "unreachable" else ())
 
 
 @pytest.mark.parametrize("resource", [CLAIMS, VOLUMES])
-async def test_forbidden_claims_fall_back_to_counting_volumes(
+async def test_drain_counts_volumes_if_it_may_not_read_pvcs_or_pvs(
     server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When RBAC forbids reading PVCs or PVs, `drain` should wait until no more volumes are attached than the remaining
-    DaemonSet pods use, and name the attached volumes in its result and a warning.
+    """When RBAC forbids reading PVCs or PVs, `drain` should wait until the number of attached volumes drops to the
+    number that DaemonSet pods use. Its result and a warning should name the volumes that remain attached.
     """
     server.forbid(resource)
     result = await drain(api, stateful)
@@ -366,8 +371,8 @@ async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, 
 
 
 async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
-    """When the LIST of VolumeAttachments hangs for many empty nodes, `drain` should keep evicting another node's pods,
-    and stop waiting for volumes after `volume_timeout`.
+    """When `drain` handles many nodes and every LIST of VolumeAttachments hangs, it should keep evicting pods without
+    delay. It should stop waiting for volumes after `volume_timeout`.
     """
     *_, busy = nodes = server.nodes(25)
     server.budget("web", 1)
@@ -379,7 +384,9 @@ async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulati
 
 
 async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api: Any) -> None:
-    """When many nodes wait for volumes, the attachments of the cluster should be listed once."""
+    """When `drain` waits for volumes to detach from eight nodes, it should send only one cluster-wide LIST of
+    VolumeAttachments.
+    """
     nodes = server.nodes(8)
     for number, node in enumerate(nodes):
         server.pod(node, stops_after=1 + number, detaches_after=2)
@@ -388,8 +395,9 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
 
 
 async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api: Any) -> None:
-    """When `Drainer.step` has a 3 s deadline and `volume_timeout=10`, it should wait the full 10 s for a volume to
-    detach, and then report the node as done.
+    """When a node's pods are gone but a volume stays attached, the `Drainer` should wait the full `volume_timeout`,
+    even past the deadline for evicting pods. It should then report the node as drained, because an attached volume only
+    causes a warning by default.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
@@ -430,8 +438,9 @@ async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: A
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When the evictions of three pods on each of two nodes are rejected, `eviction_blocked_keys` should be 2 (one per
-    node), or 6 (one per pod) if a webhook denied them.
+    """When three evictions on each of two nodes fail and no single cached PDB is responsible, the
+    `eviction_blocked_keys` gauge should be 2, one per node. If a webhook denies them, the gauge should be 6, because
+    each pod waits for the webhook separately.
     """
     for node in server.nodes(2):
         for app in "abc":

@@ -38,8 +38,8 @@ def pod_at(version: str) -> Pod:
     [("10", "9", False), ("10", "10", False), ("10", "11", True), ("10", "a9", True), ("a9", "10", True)],
 )
 def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applied: bool) -> None:
-    """When a pod's watch event arrives after a LIST, `NodeState` should ignore the event only if both resourceVersions
-    are numeric and the event's is not greater.
+    """When a pod's watch event has a resourceVersion no newer than that of the last LIST, the drain should ignore the
+    event. If either resourceVersion is not numeric, the drain should apply the event.
     """
     state = NodeState("n0", OPTIONS)
     state.on_list(NODE, PodList([], {}, listed), 0, server_ahead_seconds=0)
@@ -47,9 +47,9 @@ def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applie
     assert bool(state.pending()) is is_applied
 
 
-def test_pod_of_a_forgotten_drain_is_not_new() -> None:
-    """When a restarted drain's LIST no longer contains a pod, the previous drain's record of the node (`NodeState`)
-    should still treat that pod as present from the start, and not as newly scheduled.
+def test_abandoned_drain_does_not_mistake_a_deleted_pod_for_a_new_one() -> None:
+    """When a node's drain is abandoned and a second drain finds that one of the original pods is gone, the first drain
+    should not regard that pod as newly scheduled. Both drains share one record of when pods arrived.
     """
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)
@@ -58,9 +58,9 @@ def test_pod_of_a_forgotten_drain_is_not_new() -> None:
     assert forgotten.returning_pods.arrived_at(*forgotten.pending()) == -math.inf
 
 
-def test_replicas_are_swept_every_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a drain ends every minute, `ReplicaTracker`, which remembers recently evicted replicas, should clean up its
-    old records only about every ten minutes, and not after each drain.
+def test_records_of_evicted_pods_are_cleaned_up_every_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When 15 node drains finish one minute apart, the in-memory records of evicted pods should be cleaned up only
+    about every ten minutes, and not after each drain.
     """
     sweeps: list[float] = []
     sweep = ReplicaTracker._sweep

@@ -20,8 +20,9 @@ from .simulation import PODS
 async def test_strict_step_times_out_while_waiting_for_volumes(
     server, api, strict, deadline_seconds, volume_timeout, timed_out
 ):
-    """When a volume stays attached, `Drainer.step` should set `timed_out` only if `strict=True` and the deadline
-    expires before `volume_timeout` does.
+    """When a volume stays attached to a node, a `Drainer` should report a failure only with `strict=True`, which
+    requires volumes to detach. That failure should be marked `timed_out` only if the caller's deadline expires before
+    `volume_timeout`.
     """
     server.pod(*server.nodes(1), detaches_after=500)
     deadline = in_seconds(deadline_seconds)
@@ -33,8 +34,8 @@ async def test_strict_step_times_out_while_waiting_for_volumes(
 
 
 async def test_keep_one_ready_forgets_finished_pods_that_others_deleted(server, api):
-    """When another client deletes a pod that then reaches Succeeded, a `Drainer` with `keep_one_ready=True` should
-    eventually free its record of that pod.
+    """When another client deletes a pod that then reaches Succeeded, the `Drainer` should not keep that pod in memory
+    forever. With `keep_one_ready=True`, it remembers departed pods for a while in order to wait for their replacements.
     """
     pod = server.pod(*server.nodes(1), "deleted-by-another-client", stops_after=3)
     server.delete(PODS, pod)

@@ -38,8 +38,8 @@ async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulati
 
 
 async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Simulation, api: Any) -> None:
-    """When an ordinary pod's eviction is accepted but the pod keeps running, `drain` should postpone a system-critical
-    pod, which normally goes last, by only ten minutes.
+    """When an ordinary pod keeps running although its eviction was accepted, `drain` should evict a system-critical pod
+    after ten minutes anyway. Critical pods normally wait until the other pods are gone.
     """
     server.pod(*server.nodes(1), webhook="swallows")
     dns = server.pod("n0", "dns", **CRITICAL)
@@ -69,8 +69,9 @@ def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
 
 
 async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
-    """When a PDB's `expectedPods` drops briefly while a replica is recreated, `drain` should not report the PDB as
-    permanently blocking, and should still evict the system-critical pod last.
+    """When a blocking PDB's `expectedPods` drops briefly while a replica is recreated, `drain` should treat the block
+    as temporary. It should therefore keep its usual order, and evict a system-critical pod only after the blocked pod
+    is gone.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 2, expectedPods=3)
@@ -82,8 +83,8 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
 
 
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
-    """When a PDB's lost replica is not recreated within five seconds, `drain` should report the PDB as permanently
-    blocking and evict the waiting system-critical pod, despite further status updates.
+    """When a PDB's `expectedPods` drops to its `minAvailable` and stays there for five seconds, `drain` should report
+    the PDB as permanently blocking. It should then evict a system-critical pod that it was saving for last.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 4, currentHealthy=1)

@@ -21,8 +21,8 @@ from .simulation import GRACE, PODS, Simulation
 async def test_last_ready_pod_waits_for_a_starting_replacement(
     server: Simulation, api: Any, moves_to: Any, seconds: int
 ) -> None:
-    """When an evicted replica's replacement is starting, `drain` should keep the workload's last ready pod until the
-    replacement is ready or time runs short. If no replacement is scheduled, it should wait only a few seconds.
+    """When `drain` has evicted one of two replicas, it should keep the other running until a replacement is ready, for
+    at most half the drain's timeout. If the replacement is missing or unschedulable, it should wait only a few seconds.
     """
     nodes = server.nodes(2)
     _, last = (server.pod(node, stops_after=1, moves_to=moves_to, terminationGracePeriodSeconds=2) for node in nodes)
@@ -34,8 +34,8 @@ async def test_last_ready_pod_waits_for_a_starting_replacement(
 async def test_wait_leaves_time_for_the_remaining_grace_periods(
     server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
 ) -> None:
-    """When a replacement never becomes ready, `drain` should evict the workload's last ready pod early enough to leave
-    five seconds plus the remaining pods' grace periods before the timeout.
+    """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should end the delay early enough
+    to meet its timeout. It should allow for the remaining pods' grace periods, with five seconds to spare.
     """
     nodes = server.nodes(2)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes)
@@ -46,8 +46,9 @@ async def test_wait_leaves_time_for_the_remaining_grace_periods(
 
 
 async def test_replacements_are_listed_by_shared_labels(server: Simulation, api: Any) -> None:
-    """When replicas have per-pod labels, or a webhook has removed one replica's labels, `drain` should list replacement
-    pods using only the common labels, such as `app=web`.
+    """When `drain` lists pods to check whether evicted replicas have been replaced, it should select by their shared
+    labels, such as `app=web`. It should ignore per-pod labels, revision hashes, and any replica whose labels a webhook
+    has removed.
     """
     nodes = server.nodes(3)
     server.pod("n0", webhook="takes over")
@@ -58,7 +59,7 @@ async def test_replacements_are_listed_by_shared_labels(server: Simulation, api:
 
 
 @pytest.mark.parametrize("first", ["has finished", "is evicted"])
-async def test_unready_replica_does_not_wait(server: Simulation, api: Any, first: str) -> None:
+async def test_unready_last_replica_is_evicted_immediately(server: Simulation, api: Any, first: str) -> None:
     """When a workload's last replica is not ready, `drain` should evict it without waiting for a replacement, because
     it serves no traffic anyway.
     """
@@ -72,8 +73,8 @@ async def test_unready_replica_does_not_wait(server: Simulation, api: Any, first
 
 
 async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> None:
-    """When 21 pods were just evicted, the `Drainer` should allow busy controllers an extra 0.1 s per pod to create
-    replacements before it evicts a workload's last ready pod.
+    """When a `Drainer` keeps a workload's last ready pod running until a replacement appears, it should wait 0.1 s
+    longer for every pod just evicted. Controllers need more time when they have many pods to replace.
     """
     nodes = server.nodes(2)
     for _ in range(20):
@@ -88,8 +89,9 @@ async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> N
 
 
 async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) -> None:
-    """When `drain` keeps a workload's last ready pod running until a replacement is ready, evicting an unrelated pod
-    should restart the one-minute limit on that wait.
+    """When `drain` is giving a replacement one minute to become ready before evicting a workload's last ready pod, any
+    other eviction should restart that minute. The minute counts from when controllers should have replaced all evicted
+    pods.
     """
     nodes = server.nodes(3)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])

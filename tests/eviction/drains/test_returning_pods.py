@@ -20,21 +20,21 @@ from .test_commands import failing_drain
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
     ids=["accepted, and the pod is still running", "denied, and the pod is orphaned", "denied without any effect"],
 )
-async def test_new_pod_stays_only_if_the_eviction_can_have_caused_it(
+async def test_new_replica_stays_only_if_an_earlier_eviction_took_effect(
     server: Simulation, api: Any, webhook: str, stays: bool
 ) -> None:
-    """When a new replica that tolerates the cordon appears on the node, `drain` should leave it there only if its own
-    eviction request can have caused it. That is the case if the request was accepted, or if a webhook reacted by
-    orphaning the old pod.
+    """When a new replica that tolerates the cordon appears on a draining node, `drain` should spare it only if the old
+    replica's eviction took effect. Either the eviction was accepted, or a webhook reacted by removing the old pod's
+    owner reference.
     """
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == (("default/web-1",) if stays else ())
 
 
-async def test_replacement_found_by_a_list_stays(server: Simulation, api: Any) -> None:
-    """When an evicted pod that tolerates the cordon is recreated on the node and the watch misses all of this, `drain`
-    should still recognize the new pod as the replacement and leave it there.
+async def test_replacement_pod_is_not_evicted_even_if_watch_events_are_lost(server: Simulation, api: Any) -> None:
+    """When an evicted pod that tolerates the cordon is recreated on the same node, `drain` should leave the new pod
+    there, even if all watch events are lost. Evicting each replacement would never end.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     server.faults.add(match("watch"), faults.DropEvents(), times=None)
@@ -42,8 +42,8 @@ async def test_replacement_found_by_a_list_stays(server: Simulation, api: Any) -
 
 
 async def test_replacement_arriving_before_the_response_stays(server: Simulation, api: Any) -> None:
-    """When an evicted pod's replacement tolerates the cordon and lands on another draining node before the eviction's
-    response arrives, `drain` should still recognize the replacement and leave it there.
+    """When a pod's replacement lands on another draining node before the pod's eviction request has returned, `drain`
+    should leave the replacement there. The replacement tolerates the cordon, so evicting it could repeat forever.
     """
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
@@ -59,8 +59,9 @@ async def test_replacement_arriving_before_the_response_stays(server: Simulation
 
 
 async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, api: Any) -> None:
-    """When someone else deletes a PDB-blocked pod and it is recreated on the cordoned node, `drain` should require the
-    new pod's eviction. Only replacements of pods that the drain itself evicted may stay.
+    """When someone else deletes a PDB-blocked pod and it is recreated on the cordoned node, `drain` should report the
+    new pod as blocked instead of skipping it. A drain skips only replacements caused by its own evictions, to avoid an
+    endless loop.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
@@ -110,7 +111,9 @@ async def test_a_strict_drain_waits_for_a_returning_pod(server: Simulation, api:
 
 
 async def test_recreated_pod_fails_the_drain_after_three_evictions(server: Simulation, api: Any) -> None:
-    """When a controller recreates its pod on the node, the drain should give up after exactly three evictions."""
+    """When a controller recreates its pod on the same cordoned node after every eviction, `drain` should fail after
+    exactly three evictions.
+    """
     server.pod(*server.nodes(1), comes_back=True)
     await failing_drain(api, "n0")
     assert times_of(server, EVICTION) == [0, 1, 2]

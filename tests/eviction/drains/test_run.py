@@ -49,9 +49,11 @@ async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulati
 
 
 @pytest.mark.parametrize(("seconds", "requeue"), [(100, Requeue.after(30)), (2, Requeue.DONE)])
-async def test_a_strict_failure_is_checked_again(server: Simulation, api: Any, seconds: int, requeue: Requeue) -> None:
-    """When `strict=True` fails a node because an evicted pod was recreated there, `Drainer.step` should request a
-    requeue only if the deadline has not passed.
+async def test_failed_strict_drain_is_requeued_until_its_deadline(
+    server: Simulation, api: Any, seconds: int, requeue: Requeue
+) -> None:
+    """When an evicted pod is recreated on the same node, a `Drainer` with `strict=True` should report the drain as
+    failed. It should request a requeue to check again, unless the deadline set by the caller has passed.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     async with drainer_of(api, strict=True) as drainer:
@@ -88,7 +90,9 @@ async def test_node_replaced_between_cordon_attempts_is_left_alone(server: Simul
 
 
 async def test_node_replaced_after_its_drain_is_left_alone(server: Simulation, api: Any) -> None:
-    """When a drained node is replaced by a cordoned node, it should not be drained again."""
+    """When a drained node is deleted and recreated with the same name while another node is still draining, `drain`
+    should not evict the new node's pods, even if it is cordoned.
+    """
     nodes = server.nodes(2)
     server.pod("n0", stops_after=5)
     server.later(2, lambda: replace_node(server, "n1", unschedulable=True))
@@ -118,8 +122,8 @@ async def test_on_cordon_error_stops_the_drain(
 
 
 async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any) -> None:
-    """When `drain(strict=True)` finally rechecks a drained node for new pods and the node's GET fails twice, it should
-    retry, and evict the pod that arrived in the meantime.
+    """When a new pod lands on an already drained node, `drain(strict=True)` should find and evict it before returning,
+    even if two GETs of that node fail.
     """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
@@ -144,16 +148,20 @@ async def test_strict_drain_fails_without_the_final_check(
     assert server.elapsed == seconds
 
 
-async def test_deleted_node_passes_the_final_check(server: Simulation, api: Any) -> None:
-    """When a drained node is deleted while another node is still draining, `drain(strict=True)` should still succeed."""
+async def test_strict_drain_succeeds_if_a_drained_node_is_deleted(server: Simulation, api: Any) -> None:
+    """When a drained node is deleted while another node is still draining, `drain` should succeed. This holds even with
+    `strict=True`, which requires every node to be safe to switch off.
+    """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
     server.later(2, server.delete, NODES, "n0")
     assert (await drain(api, nodes, strict=True)).done
 
 
-async def test_drained_node_survives_the_timeout_of_another(server: Simulation, api: Any) -> None:
-    """When `drain(strict=True)` times out on one of two nodes, it should still report the other, empty node as done."""
+async def test_empty_node_is_reported_as_drained_if_another_times_out(server: Simulation, api: Any) -> None:
+    """When `drain` times out on one of two nodes, it should still report the other, empty node as drained. This holds
+    even with `strict=True`, which requires a drained node to be safe to switch off.
+    """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=None)
     assert (await failing_drain(api, nodes, strict=True)).result.nodes["n0"].done

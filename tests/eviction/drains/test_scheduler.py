@@ -20,9 +20,9 @@ def owned_by(name: str) -> list[dict[str, Any]]:
     return [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}]
 
 
-async def test_a_pod_that_is_kept_ready_reserves_nothing(server: Simulation, api: Any) -> None:
-    """When two workloads share a PDB and `drain` is keeping the first workload's last ready pod running, the PDB's next
-    disruption should go to the second workload instead of being reserved for that pod.
+async def test_delayed_last_replica_does_not_hold_up_other_pods_of_its_pdb(server: Simulation, api: Any) -> None:
+    """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should meanwhile evict another
+    workload's pod that is covered by the same PDB.
     """
     nodes = server.nodes(3)
     server.budget("web", 1)
@@ -62,8 +62,8 @@ async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api
 
 
 async def test_failed_migration_trigger_is_retried_quickly(server: Simulation, api: Any) -> None:
-    """When an eviction gets a 500 before it reaches the webhook that would live-migrate the pod, `drain` should retry
-    after 1 s instead of 30 s, although the pod's PDB blocks.
+    """When a pod's first eviction gets a 500, `drain` should retry after 1 s, even though a PDB forbids all
+    disruptions. A webhook such as KubeVirt's may need to see the request to start migrating the pod.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
@@ -84,9 +84,9 @@ async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) 
     assert times_of(server, EVICTION) == [30, 60]
 
 
-async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) -> None:
-    """When the watch misses that a PDB allows disruptions again, `drain` should find out from the one eviction that it
-    tries every 30 s, and then evict the PDB's other pods at once.
+async def test_remaining_pods_are_evicted_once_a_periodic_attempt_succeeds(server: Simulation, api: Any) -> None:
+    """When a PDB stops blocking but the watch event is lost, `drain` should still evict all of the PDB's pods after 30
+    s. It tries one eviction every 30 s in case its cached PDB is stale.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
@@ -97,9 +97,10 @@ async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) 
     assert times_of(server, EVICTION) == [30] * 3
 
 
-async def test_irrelevant_status_change_wakes_no_node(server: Simulation, api: Any) -> None:
-    """When a PDB's `currentHealthy` changes but the PDB still blocks for the same reason, the `Drainer` should not
-    request a reconcile through `wake`. It should request one once the reason changes.
+async def test_irrelevant_pdb_status_change_requests_no_reconcile(server: Simulation, api: Any) -> None:
+    """When a PDB's `currentHealthy` rises but the PDB still blocks a node's pod, the `Drainer` should not request a
+    reconcile of that node. It should request a reconcile once the status shows that the PDB can never allow a
+    disruption.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=5, expected=9))
     server.patch(BUDGETS, "web", {"status": {"currentHealthy": 3}})
@@ -116,9 +117,9 @@ async def test_irrelevant_status_change_wakes_no_node(server: Simulation, api: A
         assert STUCK_PDB_ADVICE in (await drainer.step("n0")).message
 
 
-async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -> None:
-    """When a PDB is created, the `Drainer` should request a reconcile (through `wake`) only for nodes that still have
-    to evict a pod matching that PDB.
+async def test_new_pdb_enqueues_only_nodes_with_a_matching_pod(server: Simulation, api: Any) -> None:
+    """When a PDB is created while two nodes are draining, the `Drainer` should ask the operator to reconcile only the
+    node that has a pod matching that PDB.
     """
     woken: list[str] = []
     for node, app in zip(server.nodes(2), ("web", "db"), strict=True):
@@ -152,8 +153,8 @@ async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, s
 
 
 async def test_one_error_does_not_block_the_next_node(server: Simulation, api: Any) -> None:
-    """When two nodes share a PDB, the first node's evictions always fail and the second node's eviction fails once,
-    `drain` should still evict the second node's pod within seconds.
+    """When one pod's evictions always get a 500, `drain` should move on within seconds to the next node's pod under the
+    same PDB. A single 500 for that second pod should not prevent its eviction.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -168,8 +169,8 @@ async def test_one_error_does_not_block_the_next_node(server: Simulation, api: A
 async def test_overdue_node_yields_after_two_seconds(
     server: Simulation, api: Any, opens_at: int, woken_at: int
 ) -> None:
-    """When two nodes wait for one PDB and the operator is two seconds late in calling `Drainer.step` for the first, the
-    allowed disruption should go to the second node, and no sooner.
+    """When two nodes wait for one PDB and the operator stops reconciling the first, the `Drainer` should evict the
+    second node's pod instead. The first node keeps its priority until its requested reconcile is two seconds overdue.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     _, second = map(server.pod, server.nodes(2))
@@ -183,7 +184,9 @@ async def test_overdue_node_yields_after_two_seconds(
 
 
 async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, api: Any) -> None:
-    """When `Drainer.forget` is called for a node during its `step`, the throttle should keep no entry for that node."""
+    """When `Drainer.forget` abandons a node's drain while an eviction is in flight, no entry should be left in the
+    drainer's rate limiter (`EvictionThrottle`).
+    """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(2))
@@ -194,9 +197,9 @@ async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, 
         assert not throttle.snapshot()
 
 
-async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> None:
-    """When a node's drain fails while one of its pods is first in line for a PDB, the next node should get that PDB's
-    next disruption without delay.
+async def test_failed_node_does_not_delay_another_node_under_the_same_pdb(server: Simulation, api: Any) -> None:
+    """When a PDB blocks pods on two nodes and the first node's drain fails, `drain` should evict the second node's pod
+    as soon as the PDB allows one disruption.
     """
     nodes = server.nodes(2)
     server.budget("web", 0)
@@ -208,8 +211,8 @@ async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> N
 
 
 async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any) -> None:
-    """When a new pod appears under a PDB that can never allow a disruption, `drain` should promptly try to evict it
-    once, as it did for the existing pod.
+    """When a new pod appears mid-drain under a PDB that can never allow a disruption, `drain` should promptly try to
+    evict it once. The request itself may make a webhook migrate the pod.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -219,8 +222,9 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
 
 
 async def test_second_node_uses_a_pdb_once_the_first_has_no_pod_under_it(server: Simulation, api: Any) -> None:
-    """When the first of two nodes turns out to have no pod under a PDB, `drain` should evict the second node's pod at
-    once. Nodes take turns at a PDB in order, so the second waits while the first is still being read.
+    """When the first of two nodes is slow to GET, `drain` should delay evicting the second node's PDB-protected pod
+    only until it knows that the first does not need that PDB. Earlier nodes have priority for a PDB's allowed
+    disruptions.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -232,8 +236,8 @@ async def test_second_node_uses_a_pdb_once_the_first_has_no_pod_under_it(server:
 
 
 async def test_uncounted_disruption_is_reused_after_two_seconds(server: Simulation, api: Any) -> None:
-    """When a PDB's `disruptionsAllowed` has not dropped two seconds after an accepted eviction, `drain` should use that
-    disruption for another pod at its next opportunity.
+    """When a PDB still shows `disruptionsAllowed: 1` two seconds after an accepted eviction, `drain` should trust that
+    status and evict another of the PDB's pods.
     """
     server.nodes(1)
     server.budget("web", 1)

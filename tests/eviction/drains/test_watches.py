@@ -52,11 +52,11 @@ async def test_polling_slows_down(server: Simulation, api: Any) -> None:
     [(FORBIDDEN, [0, 1, 3], 1), (UNAUTHORIZED, [0, 1, 3, 7, 15], 0)],
     ids=["403", "401"],
 )
-async def test_forbidden_watch_pauses_and_unauthorized_backs_off(
+async def test_pdb_list_is_suspended_after_403s_but_retried_after_401s(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, *, fault: Any, attempts: list[int], warnings: int
 ) -> None:
-    """When the LIST of PDBs keeps getting a 403, `drain` should pause after three attempts and log one warning. With a
-    401, it should keep retrying with exponential backoff and not warn.
+    """When three LISTs of PDBs in a row get a 403, `drain` should log one warning and continue without listing PDBs for
+    now. After 401s, it should keep retrying the LIST with exponential backoff and not warn.
     """
     server.pod(*server.nodes(1), stops_after=20)
     server.faults.add(match("list", BUDGETS), fault, times=None)
@@ -86,8 +86,8 @@ async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> Non
 
 
 async def test_periodic_read_notices_that_an_invalid_pod_left(server: Simulation, api: Any) -> None:
-    """When an undecodable pod fails a drain and the watch then misses that the pod has left the node, `Drainer.step`
-    should notice by polling after 30 s, and report the node as done.
+    """When an undecodable pod leaves a node and the watch event is lost, the `Drainer` should notice by polling after
+    30 s. The node's reported state should then change from failed to drained.
     """
     pod = server.pod(*server.nodes(1))
     damage(server, pod)
@@ -110,7 +110,9 @@ def pod_on_another_node(name: str, version: str) -> bytes:
 async def test_many_nodes_share_one_pod_watch(
     server: Simulation, api: Any, nodes: int, pool_size: int, watches: int
 ) -> None:
-    """When there are over ten nodes, or the connection pool is small, one watch should cover the pods of all nodes."""
+    """When `drain` is given more than ten nodes, or a client with a small connection pool, it should open one pod watch
+    for all nodes instead of one per node.
+    """
     api.configuration.connection_pool_maxsize = pool_size
     await drain(api, server.nodes(nodes))
     assert len({request.query["fieldSelector"] for request in server.watches(PODS)}) == watches
