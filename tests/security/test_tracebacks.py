@@ -32,7 +32,9 @@ def leaks(error: BaseException | None) -> list[str]:
     found = [repr(error)] if TOKEN in repr(error) or PASSWORD in repr(error) else []
     for frame, _ in traceback.walk_tb(error.__traceback__):
         shown = {name: repr(value) for name, value in frame.f_locals.items()}
-        found += [f"{frame.f_code.co_name}: {name}" for name, text in shown.items() if TOKEN in text]
+        found += [
+            f"{frame.f_code.co_name}: {name}" for name, text in shown.items() if TOKEN in text or PASSWORD in text
+        ]
     return [*found, *leaks(error.__cause__), *leaks(error.__context__)]
 
 
@@ -121,6 +123,7 @@ async def test_proxy_password_of_a_blocking_client_is_not_in_errors(url: str, sc
     if place == "header":
         settings = {"proxy": url, "proxy_headers": {"Proxy-Authorization": f"Basic {PASSWORD}"}}
     async with Borrowed(official_client(url.replace("http", scheme), token=TOKEN, **settings)) as api:
+        del settings  # this frame is part of the traceback too
         with pytest.raises(FAILURES) as caught:
             await REQUESTS["write"](api)
     assert leaks(caught.value) == []

@@ -161,7 +161,8 @@ def test_adding_an_empty_map_to_a_built_in_kind_is_a_no_op(part: str, empty: obj
     plain = cluster.create(CONFIG_MAPS, {"metadata": {"name": "a"}})
     assert cluster.update(CONFIG_MAPS, plain | {part: empty}) == plain
     custom = cluster.create(WIDGETS, widget("a"))
-    assert cluster.update(WIDGETS, custom | {part: empty})["metadata"]["resourceVersion"] == cluster.resource_version
+    version = cluster.update(WIDGETS, custom | {part: empty})["metadata"]["resourceVersion"]
+    assert custom["metadata"]["resourceVersion"] != version == cluster.resource_version
 
 
 @pytest.mark.parametrize(
