@@ -51,7 +51,7 @@ class EvictionMetrics:
         self._released: OrderedDict[Hashable, float] = OrderedDict()
         self._attempts = Counter(
             "eviction_attempts",
-            "Eviction requests, by their outcome or by the reason for their rejection.",
+            "Eviction requests, by result, such as evicted or budget (rejected by a PodDisruptionBudget).",
             ["result"],
             registry=registry,
         )
@@ -129,12 +129,13 @@ class _Gauges:
     def collect(self) -> Iterator[Any]:
         from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - keeps `import eviction` cheap
 
+        require_member("the throttle of EvictionMetrics", self.throttle, "snapshot", "an EvictionThrottle")
         blocked = [denied for denied in self.throttle.snapshot() if denied.refusal is not None]
         oldest = max((denied.blocked_for for denied in blocked), default=0.0)
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of PodDisruptionBudgets, pods or nodes for which rejected evictions are waiting to be retried.",
+            "The number of PodDisruptionBudgets that are blocking a drain, plus the pods that are blocked for another reason. If your program calls evict_node() directly, it counts blocked nodes instead.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

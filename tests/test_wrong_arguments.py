@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from prometheus_client import CollectorRegistry
 
 import eviction
 from informer import (
@@ -271,3 +272,19 @@ async def test_limit_that_can_only_be_compared_is_accepted():
     async with SharedInformer(source, options=InformerOptions(max_backlog=Limit())) as pods:
         await pods.add_handler(on_add=added.append).wait_for_sync()
     assert [pod.metadata.name for pod in added] == ["a"]
+
+
+def test_scrape_names_a_wrong_throttle():
+    """When `EvictionMetrics` was created with `throttle=None`, a Prometheus scrape should fail with an error that names
+    that argument.
+    """
+    registry = CollectorRegistry()
+    eviction.EvictionMetrics(registry, throttle=None)
+    with pytest.raises(TypeError, match="throttle of EvictionMetrics must be an EvictionThrottle"):
+        list(registry.collect())
+
+
+async def test_fake_deployment_names_a_wrong_server():
+    """When `FakeDeployment` was given None as its server, `start` should raise an error that names that argument."""
+    with pytest.raises(TypeError, match="server must be a FakeApiServer"):
+        await testing.FakeDeployment(None).start(print, [])

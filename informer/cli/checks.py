@@ -40,21 +40,22 @@ def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-async def fetch_crd(api: CallsApi, resource: Resource, server: str) -> Mapping[str, Any]:
-    """Get the CRD of a resource from the API server.
+async def fetch_crd(api: CallsApi, resource: Resource, server: str, *, for_rules: bool = False) -> Mapping[str, Any]:
+    """Get the CRD of a resource from the API server. `for_rules` says that `--print-rules` needs it.
 
     Raises:
         CommandError: The resource has no CRD, or the request failed.
     """
     name = f"{resource.plural}.{resource.group}"
+    advice = "--print-rules works only for custom resources" if for_rules else _USE_CHECK
     if not resource.group:
-        raise CommandError(f"{resource} is built in and has no CRD; {_USE_CHECK}")
+        raise CommandError(f"{resource} is built in and has no CRD; {advice}")
     try:
         return await document(api, f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}")
     except ApiError as error:
         if error.status == 404:
             raise CommandError(
-                f"{server} has no CRD {name}: the resource is built in, or from an aggregated server; {_USE_CHECK}"
+                f"{server} has no CRD {name}: the resource is built in, or from an aggregated server; {advice}"
             ) from None
         raise CommandError(f"{explain(error, server)}; or give the CRD as a file with --crd-file") from None
 

@@ -27,6 +27,8 @@ dry runs:
                     requires --force. A plain --dry-run means this mode.
   --dry-run=server  also fails if a PodDisruptionBudget would block an eviction
                     even with all of its pods ready.
+  To fail on any eviction that stays blocked, add --strict, or combine
+  --dry-run=server with --timeout.
 
 exit codes:
   0    every node was drained, or passed the dry run
@@ -163,13 +165,15 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--keep-one-ready",
-        "avoid downtime: do not evict a workload's last ready pod while its replacement pods are still starting",
+        "if a workload runs on several of the drained nodes, wait for a ready replacement before evicting its last "
+        "ready pod. The wait ends after about a minute without progress",
         default=True,
     )
     _switch(
         group,
         "--critical-last",
-        "evict system-cluster-critical and system-node-critical pods after the node's ordinary pods are gone",
+        "evict system-cluster-critical and system-node-critical pods after the node's other pods. They stop waiting "
+        "if those pods cannot be evicted, or when half of --timeout has passed",
         default=True,
     )
     add(
@@ -191,8 +195,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_duration,
         default=120,
         metavar="TIME",
-        help="how long to wait for a node's volumes to be detached, or 0 for no limit. After that, the node counts "
-        "as drained, unless you pass --strict (default: 2m)",
+        help="how long to wait for a node's volumes to be detached, or 0 for no limit. If the time runs out, the node "
+        "still counts as drained, unless you pass --strict (default: 2m)",
     )
     add(
         "-o",

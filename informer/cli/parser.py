@@ -32,7 +32,7 @@ _CODES = """exit codes:
   130  interrupted by Ctrl-C"""
 _WATCH_CODES = """exit codes:
   0    the time given with --seconds has elapsed, even if the watch is failing
-  2    the resource could not be listed
+  2    the arguments are invalid, or the resource could not be listed
   130  interrupted by Ctrl-C"""
 _SCAN = """examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
@@ -108,8 +108,8 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "--print-rules",
         action="store_true",
         help="instead of scanning, print the --check options as CEL rules, so that the API server can reject invalid "
-        "values. The output has a ValidatingAdmissionPolicy and a CRD patch; apply one of them. The rules ignore -n "
-        "and the selectors",
+        "values. The output has a ValidatingAdmissionPolicy and a CRD patch; apply one of them. This works only for "
+        "custom resources, and ignores -n and the selectors",
     )
     watch = commands.add_parser(
         "watch",

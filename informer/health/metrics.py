@@ -79,7 +79,7 @@ _GAUGES: Mapping[str, tuple[str, Callable[[Observed, Health], float]]] = {
         lambda _, health: float(health.synced),
     ),
     "informer_live": (
-        "1 while the informer has synced and is watching without errors, and otherwise 0.",
+        "1 while the informer has synced and is healthy, and otherwise 0, for example if its requests fail or every object is invalid.",
         lambda _, health: float(health.state == "live"),
     ),
     "informer_installed": (

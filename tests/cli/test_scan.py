@@ -360,6 +360,15 @@ async def test_crd_schema_without_a_crd_is_an_error(cli: Cli) -> None:
     assert "has no CRD nodepools" in (await cli("scan", "nodepools", "--crd-schema")).error
 
 
+@pytest.mark.parametrize("resource", ["pods", "nodepools"])
+async def test_print_rules_without_a_crd_says_that_it_needs_a_custom_resource(cli: Cli, resource: str) -> None:
+    """When `scan --print-rules` is run for a resource that has no CRD, the error should say that the flag works only
+    for custom resources.
+    """
+    found = await cli("scan", resource, *CHECK, "--print-rules")
+    assert "--print-rules works only for custom resources" in found.error
+
+
 @pytest.mark.parametrize(
     ("fault", "message"),
     [

@@ -214,7 +214,7 @@ class Exchange:
         """End the response in the given way.
 
         This returns only for `End.CLOSE`. Otherwise it waits until the closing of the connection cancels the
-        handler.
+        handler. Any value that is not an `End`, even the string "close", acts as `End.STALL`.
         """
         await self.flush()
         if end is End.CLOSE:
