@@ -32,6 +32,8 @@ def test_pinned_version_satisfies_each_requirement(requirement: str) -> None:
 
 @pytest.mark.parametrize("requirement", REQUIRED)
 def test_oldest_constraints_pin_each_minimum_version(requirement: str) -> None:
-    """When pyproject.toml names a minimum, `nox -s oldest` should install exactly that version."""
+    """When pyproject.toml declares a minimum version for a dependency, constraints-oldest.txt should pin exactly that
+    version, so that `nox -s oldest` tests it.
+    """
     name, _, minimum = requirement.partition(">=")
     assert Version(pinned("constraints-oldest.txt")[name]) == Version(minimum), "run nox -s constraints"

@@ -45,8 +45,8 @@ def examples(program: Path, *arguments: str) -> str:
 
 @pytest.mark.long
 def test_other_modules_do_not_change_examples(tmp_path: Path) -> None:
-    """When an unrelated module with its own constants is imported, Hypothesis should still generate the same examples
-    for a property test.
+    """When an unrelated module is imported, this suite's property tests should get the same inputs as before. By
+    default Hypothesis draws inputs from constants in imported modules, so conftest.py turns that off.
     """
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)

@@ -38,8 +38,8 @@ async def test_example_quarantines_pools_and_logs_the_documented_line(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    """When the README's example meets an invalid NodePool, it should hide that NodePool from the lister and log the
-    line that the README shows. It should also hide a second NodePool, whose name it passes to `checks.known_bad`.
+    """When the README's example program finds a NodePool with a malformed duration, the program should report that
+    NodePool as invalid and log exactly the error line that the README shows.
     """
     async with FakeApiServer([NODEPOOLS]) as server:
         monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
@@ -55,7 +55,9 @@ async def test_example_quarantines_pools_and_logs_the_documented_line(
 
 
 def test_degraded_mode_page_quotes_the_readmes_log_line() -> None:
-    """When degraded-mode.md quotes the log line of a quarantined object, it should equal the README's."""
+    """When docs/degraded-mode.md and the README both show the error that is logged for an invalid object, the two pages
+    should show the same text.
+    """
     assert blocks("text", (ROOT / "docs" / "degraded-mode.md").read_text())[0] == blocks("text")[0]
 
 

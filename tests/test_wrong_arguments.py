@@ -145,10 +145,9 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
         (lambda value: Metadata(labels=value), "is not iterable"),
     ],
 )
-async def test_invalid_object_is_reported_without_the_wrong_argument_hint(parse, reason):
-    """When a user's `decode` callback fails on a call such as `Duration.parse(None)`, the object should be reported as
-    invalid with only the original error text. The library adds an "<argument> must be <type>" hint to such exceptions,
-    but the report should omit it.
+async def test_decode_failure_is_reported_with_the_original_error_text(parse, reason):
+    """When a user's `decode` callback fails on an object, for example by calling `Duration.parse(None)`, the object
+    should be reported as invalid with the original error text and no added advice about argument types.
     """
     source = testing.FakeListerWatcher(PODS)
     source.create("a")
@@ -225,16 +224,16 @@ async def test_factory_checks_its_options_on_first_use():
             factory.informer(PODS)
 
 
-def test_informer_accepts_a_partial_double_of_its_options():
+def test_informer_accepts_a_stub_in_place_of_informer_options():
     """When `SharedInformer` is given a stub with only a `name` attribute in place of `InformerOptions`, the constructor
     should accept it.
     """
     assert SharedInformer(testing.FakeListerWatcher(PODS), options=SimpleNamespace(name="a")).name == "pods.v1 (a)"
 
 
-async def test_cluster_wide_lister_withheld_tolerates_a_list_as_namespace():
-    """When `lister.withheld` is given a list instead of a string as `namespace` on a cluster-wide informer, it should
-    not raise. The method returns the objects quarantined as invalid, and here there are none.
+async def test_listing_invalid_objects_does_not_type_check_the_namespace():
+    """When a caller asks a cluster-wide informer for its invalid objects with `lister.withheld(namespace=["shop"])`,
+    the call should not raise merely because the namespace is a list instead of a string.
     """
     async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
         await pods.wait_for_sync()
@@ -263,9 +262,9 @@ class Limit:
         return number > 100
 
 
-async def test_limit_that_can_only_be_compared_is_accepted():
-    """When `max_backlog` is an object that can be compared with numbers but not converted to a float, the informer
-    should accept it and deliver events.
+async def test_max_backlog_accepts_a_number_like_object():
+    """When the limit on a handler's queued events, `max_backlog`, is a number-like object that supports comparisons but
+    not `float()`, the informer should accept it and deliver events.
     """
     source, added = testing.FakeListerWatcher(PODS), []
     source.create("a")

@@ -42,11 +42,11 @@ def server() -> Iterator[runs.Server]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("row", IN_PYTHON.values(), ids=IN_PYTHON)
-def test_every_python_only_benchmark_reports_cpu_time(
+def test_benchmark_reports_cpu_time_for_list_and_watch(
     row: Row, server: runs.Server, capsys: pytest.CaptureFixture[str]
 ):
-    """When a benchmark that needs only Python runs with 30 objects, it should report the CPU time per listed object and
-    per watch event.
+    """When an informer benchmark is run as a smoke test with only 30 objects, it should report a nonzero CPU time for
+    both the list and the watch events.
 
     The benchmark runs in the test's process. Only accurate measurements need a separate process.
     """
@@ -185,9 +185,9 @@ def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypa
     assert found[2]["objects"]["cpu_us"] > 0
 
 
-def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: runs.Server):
-    """When the machine slows down between repetitions of a benchmark, `runs.compare` should compute the ratio between
-    two implementations from measurements of the same repetition.
+def test_speed_ratio_compares_timings_from_the_same_repetition(monkeypatch: pytest.MonkeyPatch, server: runs.Server):
+    """When two implementations are benchmarked repeatedly on a machine that keeps slowing down, their reported speed
+    ratio should compare timings from the same repetition.
     """
     seconds = iter([1.0, 2.0, 10.0, 20.0, 100.0, 400.0])
     monkeypatch.setattr(runs, "measure", lambda *_: {"objects": {"cpu_us": next(seconds)}})
@@ -197,8 +197,8 @@ def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: 
 
 
 def test_client_go_output_is_parsed_per_object_and_event():
-    """When `peers.read` parses the output of the client-go benchmark, it should return the costs per object and per
-    event.
+    """When the benchmark runner parses the text output of the client-go benchmark, it should extract the CPU time and
+    memory per listed object, and the CPU time per watch event.
     """
     output = (
         "mode=typed strip=false proto=true n=1000 sync_s=0.2 handlers_s=0.3 cpu_user=0.04 cpu_sys=0.02 cpu=0.0625"
@@ -219,7 +219,7 @@ def test_latency_is_computed_per_resource_version():
     assert runs.delays(written, handled) == pytest.approx({"median_ms": 50, "p99_ms": 99, "rate": 100})
 
 
-def test_a_part_is_measured_and_the_others_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_running_some_benchmarks_keeps_the_results_of_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """When only some benchmarks are run with `--part`, performance-results.json should keep the earlier results of the
     others.
     """
@@ -248,7 +248,9 @@ def test_generated_objects_parse_and_have_equal_size(form: Any):
 
 
 def test_protobuf_length_prefixes_are_correct():
-    """When a list or an event is encoded in protobuf, its length prefix should match its size."""
+    """When the benchmarks' fake API server encodes a pod list or a watch event as protobuf, the length prefix should
+    equal the size of the payload.
+    """
     before, _ = PODS_PROTOBUF.around(300, {"resourceVersion": "7"})
     size = 300 * len(PODS_PROTOBUF.item.fill(3, FIRST_VERSION)) + len(before[before.index(b"\n\x07\n\x00") :])
     assert before.startswith(b"k8s\0")

@@ -81,8 +81,8 @@ def press_ctrl_c():
 
 @pytest.mark.parametrize("method", [*WAITS, *WAITS_FOR_THE_STOP])
 def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
-    """When Ctrl-C interrupts a blocking method, it should cancel only that call and leave the informer running. An
-    interrupted `add_namespace` should not add its namespace.
+    """When the user presses Ctrl-C during a blocking call such as an informer's `relist()`, that call should raise
+    KeyboardInterrupt and the informer should keep running.
     """
     hold(method, press_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
@@ -95,7 +95,9 @@ def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
 
 
 def test_ctrl_c_during_reconnect_leaves_the_informer_running(pods, monkeypatch):
-    """When Ctrl-C interrupts `reconnect()`, the call should raise KeyboardInterrupt and leave the informer running."""
+    """When the user presses Ctrl-C while calling `reconnect()` to reopen an informer's watch, that call should raise
+    KeyboardInterrupt and the informer should keep running.
+    """
     monkeypatch.setattr(informer.SharedInformer, "reconnect", lambda *_, **__: press_ctrl_c())
     with interruptible(), pytest.raises(KeyboardInterrupt):
         pods.reconnect(silent_for=0)
@@ -154,7 +156,9 @@ def test_remove_namespace_succeeds_or_says_that_the_factory_was_stopped(factory,
 
 @pytest.mark.parametrize("method", WAITS_FOR_THE_STOP)
 def test_stopped_returns_none_after_a_stop(factory, pods, call, hold, method):
-    """When a thread is blocked in `stopped()` and the factory is stopped normally, `stopped()` should return None."""
+    """When a thread calls `stopped()` to wait until an informer or an InformerFactory shuts down, the call should
+    return None after a normal shutdown.
+    """
     assert outcome_of_a_stop_during(method, factory, call, hold).result() is None
 
 

@@ -317,7 +317,9 @@ def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
 
 
 def test_ctrl_c_during_a_wait_leaves_the_factory_running(server, factory, pods, monkeypatch):
-    """When Ctrl-C interrupts `wait_for_sync()`, the call should raise KeyboardInterrupt and leave the factory running."""
+    """When the user presses Ctrl-C during `InformerFactory.wait_for_sync()`, that call should raise KeyboardInterrupt
+    and the factory's informers should keep receiving events.
+    """
     monkeypatch.setattr(informer.InformerFactory, "wait_for_sync", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
         factory.wait_for_sync()
@@ -335,8 +337,8 @@ def test_stop_from_the_loop_is_rejected(factory, pods, caplog):
 
 
 def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, caplog):
-    """When an unexpected exception stops the informers, it should be logged, make lister reads and `changes()` fail,
-    and be raised when the factory's `with` block exits.
+    """When an informer crashes inside a `with InformerFactory(...)` block, the exception should be logged, and raised
+    when the block exits. Reading the crashed informer's cache should fail instead of returning stale data.
     """
 
     def bug(*_):
@@ -359,9 +361,9 @@ def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, 
         factory.__exit__(None, None, None)
 
 
-def test_shared_connection_outlives_and_stops_its_factories(kubeconfig):
-    """When two factories share a connection, stopping one should leave the other working, and closing the connection
-    should stop the remaining factory.
+def test_stopping_one_factory_leaves_a_shared_connection_open(kubeconfig):
+    """When two informer factories share a connection to the API server, stopping one factory should leave the other
+    working until that connection is closed.
     """
     with open_client("connection", kubeconfig) as connection:
         first, second = blocking.InformerFactory(connection), blocking.InformerFactory(connection)

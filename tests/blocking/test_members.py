@@ -43,7 +43,7 @@ def touch_and_wait(server, pods, numbers):
     eventually(lambda: number(pods.lister["default/a"]) == str(value))
 
 
-def test_relist_applies_changed_known_bad_keys(factory):
+def test_relist_hides_and_restores_a_pod_as_the_denylist_changes(factory):
     """When a pod's namespace/name is added to the denylist given to `checks.known_bad`, `relist()` should hide that pod
     from the lister as invalid. Once the entry is removed, `relist()` should bring the pod back.
     """
@@ -73,8 +73,8 @@ def test_wait_for_version_makes_a_write_visible(server, factory):
 
 
 def test_reconnect_reopens_a_silent_watch(server, pods):
-    """When `reconnect` is called, it should reopen the watch, without a relist, only if nothing was received for
-    `silent_for` seconds.
+    """When `reconnect(silent_for=N)` is called on an informer, the informer should reopen its watch only if it has
+    received nothing for N seconds. It should not relist.
     """
     touch_and_wait(server, pods, [1])
     pods.reconnect(silent_for=10 * SECONDS)
@@ -86,8 +86,8 @@ def test_reconnect_reopens_a_silent_watch(server, pods):
 
 
 def test_namespaces_can_be_added_and_removed(server, factory):
-    """When `add_namespace` or `remove_namespace` is called, the lister and the handlers should see the change. Adding a
-    forbidden namespace should raise SyncError and change nothing.
+    """When `add_namespace` is called on a running pod informer, that namespace's pods should appear in the cache. After
+    `remove_namespace`, they should leave the cache and be reported to handlers as deleted.
     """
     server.create(PODS, ELSEWHERE)
     server.forbid(PODS, namespace="secret")
@@ -127,7 +127,9 @@ def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
 
 
 def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
-    """When an unexpected exception stops the informers, `stopped()` should return it, both before and after `stop()`."""
+    """When an informer crashes with an unexpected exception, its `stopped()` method, which waits for shutdown, should
+    return that exception. So should `InformerFactory.stopped()`.
+    """
     bug = AttributeError("a bug")
 
     def fail(*_):
@@ -148,7 +150,9 @@ def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
 
 @pytest.mark.parametrize(("uwsgi", "warnings"), [({"has_threads": 0}, 1), ({"has_threads": 1}, 0), ({}, 0)], ids=str)
 def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uwsgi, warnings):
-    """When a factory starts under uWSGI with threads disabled, it should log a warning that suggests --enable-threads."""
+    """When a blocking InformerFactory starts under uWSGI with threads disabled, it should log a warning that suggests
+    `--enable-threads`.
+    """
     monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(**uwsgi))
     with blocking.InformerFactory(client):
         assert ["--enable-threads" in message for message in caplog.messages] == [True] * warnings
@@ -157,9 +161,9 @@ def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uws
 # ---------------------------------------------------------------------- wait_until
 
 
-def test_predicate_receives_each_state_in_the_calling_thread(server, factory):
-    """When the predicate of `wait_until` blocks, the cache should keep updating, and the predicate should then get each
-    version of the object in order, in the caller's thread.
+def test_wait_until_checks_each_version_in_the_calling_thread(server, factory):
+    """When a thread waits for a pod with `informer.wait_until(pod_key, predicate)`, the predicate should run in that
+    thread and see each version of the pod in order, even if the predicate is slow.
     """
     pods, seen = factory.informer(PODS, model=Pod), []
 
@@ -187,8 +191,8 @@ def test_zero_timeout_checks_the_predicate_once(pods):
 
 
 def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monkeypatch):
-    """When `wait_until` times out while updates are queued for a slow predicate, it should call the predicate once
-    more, with the latest version of the object.
+    """When `informer.wait_until(pod_key, predicate)` times out while a slow predicate is still checking an old version
+    of the pod, the predicate should get one last call with the newest version.
     """
     timeouts, seen, real_timeout = Calls(), [], asyncio.timeout
 
@@ -211,8 +215,10 @@ def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monke
     assert seen == [None, "3"]
 
 
-def test_slow_predicate_skips_the_oldest_states(server, client):
-    """When more than `max_backlog` updates are queued for a slow predicate, `wait_until` should skip the oldest."""
+def test_slow_predicate_skips_the_oldest_updates(server, client):
+    """When a pod is updated faster than `informer.wait_until(pod_key, predicate)` can run the predicate, the oldest
+    unchecked updates should be dropped. The option `max_backlog` sets how many are kept.
+    """
     seen = []
 
     def is_last(obj):
@@ -242,14 +248,16 @@ def test_predicate_exception_propagates(pods, error):
 
 
 def test_stop_from_the_predicate_ends_the_wait(factory, pods):
-    """When its predicate stops the factory, `wait_until` should raise InformerError instead of hanging."""
+    """When a predicate passed to an informer's `wait_until` calls `InformerFactory.stop()`, the wait should raise
+    InformerError instead of hanging.
+    """
     with pytest.raises(InformerError, match="the factory was stopped during the wait"):
         pods.wait_until("default/a", lambda _: factory.stop())
 
 
 def test_wait_until_rejects_invalid_arguments(pods):
-    """When `wait_until` gets a pod name without a namespace, or a predicate that is async or not callable, it should
-    raise at once.
+    """When a caller waits for a pod with `informer.wait_until("namespace/name", predicate)`, omitting the namespace
+    should raise ValueError, and an async or non-callable predicate should raise TypeError.
     """
     with pytest.raises(ValueError, match="namespace/name"):
         pods.wait_until("a", bool)

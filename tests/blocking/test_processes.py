@@ -96,8 +96,8 @@ threading.Thread(target=work).start()
 
 
 def test_process_exits_despite_a_hanging_handler(arguments):
-    """When a program ends while an event handler hangs, the process should exit without errors. The test also checks,
-    separately, that the blocking API does not import kubernetes_asyncio.
+    """When a program reaches its end while an informer's event handler is blocked forever, the process should still
+    exit cleanly.
     """
     source = """
 began = threading.Event()

@@ -77,7 +77,9 @@ def test_remove_ends_the_thread_and_is_idempotent(factory, pods):
 
 @pytest.mark.parametrize("count", [1, 2])
 def test_removal_from_handlers_does_not_deadlock(pods, count):
-    """When a handler removes itself, or two remove each other, it should not deadlock."""
+    """When a running event handler unregisters itself from an informer, or two running handlers unregister each other,
+    the handlers should finish without a deadlock.
+    """
     together, calls = threading.Barrier(count + 1), Calls()
 
     def on_add(number, obj):
@@ -175,14 +177,16 @@ def test_handler_cannot_wait_for_its_own_sync(pods):
 
 
 def test_iterating_changes_requires_a_with_block(pods):
-    """When code iterates over `pods.changes()` without a `with` block, the TypeError should show the correct usage."""
+    """When code iterates over an informer's event stream, `changes()`, without opening it in a `with` statement, the
+    code should get a TypeError that shows the correct usage.
+    """
     with pytest.raises(TypeError, match=r"with pods\.changes\(\) as changes"):
         list(pods.changes())
 
 
 def test_changes_yields_the_cache_and_then_each_change(server, pods):
-    """When code iterates over `changes()`, it should get an Added event for each cached object, followed by live
-    events. The iterator should end when its `with` block exits.
+    """When code iterates over an informer's event stream, `changes()`, it should first get an Added event for each
+    cached object, and then later changes in order.
     """
     with pods.changes() as changes:
         touch(server, "a", 1)

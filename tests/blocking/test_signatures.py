@@ -100,7 +100,7 @@ def test_signature_comparison_covers_the_whole_blocking_api():
     assert {f"{name}.{member}" for name in CLASSES for member in members(getattr(blocking, name))} == set(MEMBERS)
 
 
-def test_every_asyncio_member_has_a_twin():
+def test_documented_asyncio_members_also_exist_in_the_blocking_api():
     """When a method or property of the asyncio informer API is documented, it should exist in the blocking API too, or
     be listed in ASYNCIO_ONLY.
     """

@@ -70,9 +70,9 @@ async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[Kube
     assert len(queue) == 0
 
 
-async def test_return_value_does_not_end_a_batch(queue: DeltaQueue[KubeObject]) -> None:
-    """When a handler runs in a worker thread and returns a plain value such as a string, the thread should go straight
-    on to the next queued change, instead of handing control back to the event loop.
+async def test_handler_thread_continues_after_a_non_awaitable_result(queue: DeltaQueue[KubeObject]) -> None:
+    """When an event handler in a worker thread returns a string, the thread should go straight on to the next queued
+    event. Unlike an awaitable, a string need not be handed to the event loop.
     """
     loop = asyncio.get_running_loop()
     with patch.object(loop, "run_in_executor", wraps=loop.run_in_executor) as run_in_executor:
@@ -87,10 +87,12 @@ def cancelled_future(_: KubeObject) -> asyncio.Future[None]:
 
 
 @pytest.mark.parametrize("on_add", [lambda widget: widget.name, cancelled_future], ids=["value", "cancelled"])
-async def test_harmless_return_value_is_not_logged(
+async def test_returning_a_string_or_cancelled_future_logs_no_error(
     queue: DeltaQueue[KubeObject], on_add: Callable[[KubeObject], object], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a handler's callback returns a string or an already cancelled future, the informer should log nothing."""
+    """When an event handler returns a string or a cancelled future instead of None, that result should not be logged as
+    a failure of the handler.
+    """
     async with delivered(queue, on_add):
         await asyncio.sleep(1)
     assert caplog.messages == []

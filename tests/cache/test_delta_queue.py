@@ -228,9 +228,9 @@ async def test_merged_change_keeps_its_place_in_the_queue():
     assert [name for _, name in bench.delivered(queue)] == ["a 8", "b 8", "c 8"]
 
 
-async def test_merging_does_not_delay_has_synced():
-    """When a slow handler's queue overflows during the initial sync, the handler should still count as synced right
-    after the initial objects, without waiting for newer objects. An overflow merges the pending changes of each object.
+async def test_queue_overflow_does_not_delay_has_synced():
+    """When a slow handler's event queue overflows during the initial sync, the handler should still count as synced
+    once it has received the initial objects, without waiting for objects created later.
     """
     bench = Bench()
     await bench.relist(A1, B1)
@@ -290,9 +290,9 @@ async def test_only_objects_of_the_first_list_are_initial():
     assert bench.delivered() == [("add", "b 1")]
 
 
-async def test_large_list_is_merged_only_with_a_second_list():
-    """When a relist alone queues more than `max_backlog` changes, `DeltaQueue` should keep them all. It should merge
-    each object's changes only if a second relist arrives before the handler has consumed the first.
+async def test_large_relist_is_coalesced_only_when_a_second_one_piles_up():
+    """When one relist exceeds the size limit of a handler's event queue, the queue should keep every event. If a second
+    relist piles up behind it, the queue should coalesce the events into one per object.
     """
     bench = Bench(max_backlog=2)
     merges: list[int] = []

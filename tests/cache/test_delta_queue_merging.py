@@ -7,9 +7,9 @@ import pytest
 from tests.support import Bench, bad, good, obj
 
 
-async def test_large_first_list_does_not_cause_a_merge() -> None:
-    """When the first list has more objects than `max_backlog`, `DeltaQueue` should still deliver a subsequent update
-    separately, instead of merging it into the object's pending add.
+async def test_large_initial_list_does_not_count_as_a_queue_overflow() -> None:
+    """When the initial list exceeds the size limit of a handler's event queue, a later update should still arrive as
+    its own event, instead of being folded into the object's queued add event.
     """
     bench = Bench(max_backlog=2)
     await bench.relist(*(good(obj(name)) for name in "abc"))
@@ -49,8 +49,8 @@ async def test_update_merged_with_a_resync_is_not_a_resync(resync_first: bool) -
 
 
 async def test_overflow_drops_the_add_of_an_object_that_became_invalid() -> None:
-    """When a new object becomes invalid while its add event waits in a full handler queue, the handler should be told
-    only that the object is invalid. The queue should remember that the handler never saw a valid version.
+    """When an object's add event is still in a handler's full queue and a newer version fails validation, the handler
+    should get no add event, only a notification that the object is invalid.
     """
     bench = await caught_up(max_backlog=1)
     bench.cache.apply(good(obj("b", 2)))

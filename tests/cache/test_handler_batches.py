@@ -67,8 +67,8 @@ async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handl
 
 @pytest.mark.parametrize("inherits_context", [True, False])
 async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits_context):
-    """When the third call of an `in_thread` handler wakes an asyncio task that removes the handler, the handler should
-    not be called a fourth time.
+    """When an event handler running in a worker thread signals an asyncio task to unregister it, the handler should not
+    be called again, even though more events are queued.
     """
     loop, calls, enough = asyncio.get_running_loop(), [], asyncio.Event()
 
@@ -101,7 +101,7 @@ async def test_removal_scheduled_on_the_loop_prevents_further_calls(informer):
     assert calls == ["n000"]
 
 
-async def test_handler_syncs_in_the_middle_of_a_batch(informer, fake, add_handler):
+async def test_handler_is_synced_before_it_receives_later_events(informer, fake, add_handler):
     """When a deletion is queued behind a handler's initial adds, the handler's `has_synced` should already be true by
     the time it receives the deletion.
     """

@@ -94,8 +94,8 @@ async def test_callbacks_follow_the_lifecycle_of_an_object(informer: SharedInfor
 
 
 async def test_on_add_gets_only_adds_and_on_change_gets_every_change(informer: SharedInformer, fake: FakeListerWatcher):
-    """When one handler registers `on_add` and another registers `on_change`, the first should receive only adds and the
-    second every change. Within one handler, `on_delete` should be called before `on_change`.
+    """When an informer has one handler registered with `on_add` and another with `on_change`, the first should receive
+    only adds and the second every change.
     """
     adds, everything = [], []
     informer.add_handler(on_add=lambda new: adds.append(new.name))
@@ -515,7 +515,7 @@ async def test_stopped_informer_rejects_new_handlers(fake: FakeListerWatcher):
         informer.add_handler(on_add=print)
 
 
-async def test_handlers_read_the_new_store(informer: SharedInformer, fake: FakeListerWatcher):
+async def test_cache_is_updated_before_handlers_are_called(informer: SharedInformer, fake: FakeListerWatcher):
     """When a handler reads the lister during a callback, the cache should already reflect the change being delivered."""
     seen = []
     informer.add_handler(
@@ -763,8 +763,10 @@ async def test_a_secret_is_not_logged(where: str, caplog: pytest.LogCaptureFixtu
     assert re.search(r"ValueError .*test_handlers\.py', line \d+, in fail$", caplog.text, re.DOTALL | re.MULTILINE)
 
 
-def test_a_thread_that_hangs_does_not_hold_the_process() -> None:
-    """When a handler hangs in its thread for ever, the program should end all the same."""
+def test_hung_handler_thread_does_not_block_process_exit() -> None:
+    """When a program stops its informer and finishes while an event handler is blocked forever in a worker thread, the
+    process should still exit.
+    """
     program = """
 import asyncio, threading
 from informer import Resource, SharedInformer

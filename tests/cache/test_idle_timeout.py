@@ -64,8 +64,8 @@ async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
 
 
 async def test_silence_limit_counts_from_the_last_activity() -> None:
-    """When `IdleTimeout`, which detects silent watches, is set to `allow(60)`, it should end its `async with` block 60
-    s after the last activity. `allow(math.inf)` should remove that limit.
+    """When code runs under a 60 s idle timeout, it should be interrupted 60 s after its last recorded activity, not 60
+    s after it started.
     """
     loop = asyncio.get_running_loop()
     begin = loop.time()
@@ -96,8 +96,8 @@ async def test_interrupt_ends_the_block_at_once() -> None:
 
 
 async def test_scheduled_interrupt_replaces_an_earlier_one() -> None:
-    """When `IdleTimeout.interrupt_at` is called twice, it should end the `async with` block at the time given last, or
-    never if that time is infinity.
+    """When code under `IdleTimeout`, a context manager like `asyncio.timeout`, sets a deadline and then another, it
+    should be interrupted only at the second deadline, or never if that is infinite.
     """
     loop = asyncio.get_running_loop()
     begin = loop.time()
@@ -146,7 +146,7 @@ async def test_outside_cancellation_propagates() -> None:
             await task
 
 
-async def test_no_timer_is_left() -> None:
+async def test_timeout_does_not_fire_after_the_block_exits() -> None:
     """When an `async with IdleTimeout()` block ends before its timeout, the timeout should not fire afterwards."""
     async with IdleTimeout() as idle:
         idle.allow(10)

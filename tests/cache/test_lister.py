@@ -112,9 +112,9 @@ async def test_list_filters_by_namespace_and_selector(scope: dict, found: list[s
         ({"namespace": "n1", "label_selector": "app=db"}, []),
     ],
 )
-async def test_quarantined_object_in_scope_fails_require_complete(scope: dict, keys: list[str]):
-    """When a quarantined (invalid) object matches the requested namespace and label selector, `Lister.withheld` should
-    return its entry, and `list(require_complete=True)` should raise IncompleteError.
+async def test_require_complete_raises_only_if_an_invalid_object_matches(scope: dict, keys: list[str]):
+    """When an object is hidden from the cache because it failed validation, `Lister.list(require_complete=True)` should
+    raise IncompleteError only if that object matches the call's namespace and label selector.
     """
     _, lister = await filled()
     assert [entry.key for entry in lister.withheld(**scope)] == keys
@@ -224,8 +224,8 @@ async def test_cache_is_incomplete_while_an_object_is_invalid():
 
 
 async def test_cluster_scoped_objects_are_found_by_name():
-    """When a cluster-scoped resource has one valid and one invalid object, `Lister.get` should find the valid object by
-    name alone. Getting the invalid object, or listing with `require_complete=True`, should raise an error.
+    """When a resource is cluster-scoped, `Lister.get` should find a cached object by its name alone, without a
+    namespace.
     """
     bench = Bench()
     lister = lister_of(bench, CLUSTERS)
@@ -339,9 +339,9 @@ async def test_dict_methods_raise_before_the_sync():
             ask()
 
 
-async def test_quarantine_does_not_affect_a_namespace_with_the_same_prefix() -> None:
-    """When the namespace "shop2" has an invalid object, `list(namespace="shop", require_complete=True)` should still
-    succeed.
+async def test_invalid_object_does_not_affect_a_similarly_named_namespace() -> None:
+    """When an object in namespace "shop2" is hidden from the cache because it failed validation, the lister should not
+    report its list of namespace "shop" as incomplete.
     """
     bench = Bench()
     await bench.relist(good(obj("a", namespace="shop")), bad(obj("b", namespace="shop2")))
@@ -366,7 +366,7 @@ async def test_get_returns_the_default_only_for_a_missing_object():
         lister_of(Bench()).get("n1/a", None)
 
 
-async def test_get_does_not_take_a_name_for_the_default():
+async def test_get_rejects_namespace_and_name_as_two_positional_arguments():
     """When `Lister.get("my-namespace", "my-name")` is called by mistake, it should raise TypeError instead of treating
     the second argument as the default value.
     """

@@ -76,9 +76,9 @@ def complete_index(lister: Lister[KubeObject]) -> list[str]:
 @pytest.mark.parametrize(
     ("read", "broken"), [(complete_list, INVALID_A), (complete_index, INVALID_A), (complete_index, UNINDEXABLE_A)]
 )
-async def test_complete_read_does_not_omit_an_object_that_changes_meanwhile(read: Read, broken: Event) -> None:
-    """When an object becomes invalid or is fixed while another thread reads with `require_complete=True`, the read
-    should either include the object or raise IncompleteError.
+async def test_require_complete_never_omits_an_object_whose_validity_changes(read: Read, broken: Event) -> None:
+    """When an object starts or stops failing validation while another thread lists the cache with
+    `require_complete=True` (no partial results), that call should either return the object or raise IncompleteError.
     """
     assert await outcomes([A, B], read, broken) == {"a b", IncompleteError}
     assert await outcomes([broken, B], read, A) == {"a b", IncompleteError}
@@ -145,18 +145,17 @@ async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("read", [complete_list, complete_index])
-async def test_complete_read_does_not_omit_an_object_that_is_briefly_quarantined(read: Read) -> None:
-    """When an object becomes invalid and then valid again, all during another thread's read with
-    `require_complete=True`, the read should either include the object or raise IncompleteError.
+async def test_require_complete_never_omits_a_briefly_invalid_object(read: Read) -> None:
+    """When a validation failure briefly hides an object while another thread lists the cache with
+    `require_complete=True` (no partial results), that call should either return the object or raise IncompleteError.
     """
     assert await outcomes([A, B], read, INVALID_A, A) == {"a b", IncompleteError}
 
 
 @pytest.mark.parametrize("read", [complete_list, complete_index])
-async def test_complete_read_returns_model_instances_while_an_object_recovers(read: Read) -> None:
-    """When another thread fixes an invalid object during a read, a typed lister should never return that object raw
-    instead of as the user's model class. The read may raise IncompleteError, because it uses `require_complete=True` to
-    forbid partial results.
+async def test_typed_lister_never_returns_a_just_repaired_object_undecoded(read: Read) -> None:
+    """When a malformed object is repaired while another thread is listing the cache, a lister that returns instances of
+    a user's class should never return that object in its raw, undecoded form.
     """
     a = A.object
     modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))

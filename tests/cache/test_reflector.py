@@ -276,9 +276,8 @@ ROWS: list[Row] = [
 async def test_scripted_responses_cause_the_expected_requests(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When a fake server plays a script of LIST and WATCH responses, the reflector's requests, their timing and its
-    store updates should match those listed with the script. For example, a first 410 on a watch should cause an
-    immediate relist.
+    """When a watch gets its first 410, the reflector should relist immediately. This table-driven test checks the
+    reflector's requests and store updates for that and many other sequences of server responses.
     """
     async with running(Source([*answers])) as one:
         await one.until(890)

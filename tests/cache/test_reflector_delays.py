@@ -105,8 +105,8 @@ async def test_watches_that_end_at_once_are_rate_limited() -> None:
 
 
 async def test_rate_limit_applies_without_failures() -> None:
-    """When every watch delivers an event and closes immediately without an error, the reflector should send five
-    requests at once, and then only one every 6 s.
+    """When the server cleanly closes every watch right after one event, the reflector should rate-limit its reconnects
+    instead of spinning, even though no request has failed.
     """
     source = Source([START, *[[item("b", "11")]] * 500])
     async with running(source, limiter=Limiter()) as one:
@@ -177,9 +177,9 @@ async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
 
 
 @pytest.mark.parametrize(("delay", "watched"), [(5, 25), (40, 40), (200, 60)])
-async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, watched: float) -> None:
-    """When a periodic relist fails, the reflector should back off, then resume watching so that the cache catches up,
-    and only then retry the LIST. The watch should last at least as long as the backoff did, up to one minute.
+async def test_watch_resumes_before_a_failed_relist_is_retried(delay: float, watched: float) -> None:
+    """When a periodic relist gets a 429 with Retry-After, the reflector should wait as asked, then watch for a while to
+    let the cache catch up, and only then retry the LIST.
     """
     source = Source([START, [...], ApiError("no", status=429, retry_after=delay)])
     async with running(source, relist_period=30.0) as one:
@@ -193,8 +193,8 @@ async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, wat
 async def test_retry_now_honors_the_delay_of_an_overloaded_server(
     status: int, retry_after: float | None, retried: float
 ) -> None:
-    """When `retry_now` is called during a backoff, the reflector should retry at once, except that it still honors
-    Retry-After, and waits for the full backoff after a 429 without that header.
+    """When a caller tries to skip the reflector's backoff with `retry_now()`, the reflector should keep waiting only if
+    the server asked it to slow down with a 429 or Retry-After.
     """
     async with running(Source([ApiError("no", status=status, retry_after=retry_after)])) as one:
         await one.until(0.1)

@@ -43,8 +43,8 @@ async def test_reconnect_replaces_only_a_watch_that_is_silent_for_long_enough() 
 
 @pytest.mark.parametrize("responses", [[[50, DOWN]], [WITH_BOOKMARK, [...], DOWN]], ids=["watch", "version check"])
 async def test_failure_does_not_postpone_the_periodic_list(responses: list) -> None:
-    """When a watch fails, or the one-item LIST that checks the server's resource version fails, the reflector should
-    still send the periodic relist at its original time.
+    """When a reflector is configured to relist periodically and a request fails between two relists, the next relist
+    should still happen on schedule.
     """
     source = Source([START, *responses])
     async with running(source, relist_period=1000) as run:
@@ -117,9 +117,9 @@ async def test_short_watches_that_make_progress_cause_no_list() -> None:
 
 
 @pytest.mark.parametrize(("broken", "failing"), [(1, False), (2, True)])
-async def test_open_watch_proves_nothing_after_two_broken_watches_and_a_failed_list(broken: int, failing: bool) -> None:
-    """When two watches have failed without an event and a LIST has failed too, merely opening the next watch should not
-    count as a recovery: the reflector should still report the connection as failing.
+async def test_opening_a_watch_after_repeated_failures_is_not_yet_a_recovery(broken: int, failing: bool) -> None:
+    """When watches have broken repeatedly and a LIST has failed too, the reflector should still report its connection
+    as failing after a new watch opens but has delivered nothing yet.
     """
     source = Source([START, DOWN, *[[DOWN]] * (broken - 1), [600, DOWN], DOWN])
     async with running(source) as run:

@@ -128,8 +128,8 @@ async def outages(server: Server, rng: random.Random) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
-    """When a series of API server outages is over, changes should reach the cache about as fast as before. After one
-    more outage of 3 s, the cache should catch up within 15 s.
+    """When the API server has recovered from a series of outages, leftover backoff should not slow the reflector down.
+    Its average lag should be at most one second higher than before the outages.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):
@@ -145,9 +145,8 @@ async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> None:
-    """When a server comes back from an outage with working watches but failing LISTs, the reflector should keep the
-    cache current more than half of the time. If a caller has requested a relist, that call should return once LISTs
-    work again.
+    """When watches work again after an outage but LISTs keep failing, the reflector should have a watch open most of
+    the time, instead of only retrying the LIST.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, reflector):
@@ -179,8 +178,8 @@ async def test_cache_catches_up_within_a_minute_of_each_outage(seed: int) -> Non
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fault", ["down", "every version expires", "every watch breaks"])
 async def test_failing_server_gets_no_storm_of_requests(fault: str, seed: int) -> None:
-    """When the server keeps failing for 30 minutes, the reflector's backoff should limit it to 200 requests, or to 100
-    if the server is down altogether.
+    """When the API server keeps failing for 30 minutes, the reflector should back off, and send at most 200 requests in
+    that time.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):

@@ -9,7 +9,7 @@ from informer.core.errors import ApiError, StreamBrokenError
 from tests.cache.reflecting import START, Source, page, running
 
 
-async def test_list_without_a_version_is_not_published() -> None:
+async def test_list_without_a_resource_version_does_not_update_the_store() -> None:
     """When a LIST response has no resource version, the reflector should count the request as failed, and not update
     the store.
     """

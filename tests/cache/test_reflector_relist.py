@@ -146,7 +146,7 @@ class SlowToOpen(Source):
             yield events
 
 
-async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> None:
+async def test_relist_waits_for_a_streaming_list_started_after_the_call() -> None:
     """When `relist` is called just after a streaming list (WatchList) has been requested, it should wait for another
     streaming list, because the data of the first may predate the call.
     """

@@ -103,8 +103,8 @@ async def test_custom_source_error_is_logged_with_its_traceback(
     ],
 )
 def test_error_description_is_one_line_without_secrets(error: Exception, resource: Resource, text: str) -> None:
-    """When `describe` formats an exception for the log, it should return one line of bounded length. For Secrets, it
-    should omit the message of any exception other than ApiError.
+    """When a list or watch error is formatted for the log, it should fit on one line. If the watched resource is
+    Secrets, non-API errors should show only their type, because the message might quote secret data.
     """
     assert describe(error, resource) == text
     assert len(describe(ValueError("x" * 10_000), resource)) < 1100

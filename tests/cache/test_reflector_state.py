@@ -105,12 +105,11 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
     ],
 )
 @pytest.mark.parametrize("consistent", [True, False])
-def test_list_requests_the_right_resource_version(
+def test_relist_never_requests_data_older_than_the_cache(
     lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool
 ) -> None:
-    """When `ReflectorState` chooses the resourceVersion of a LIST, it should use "" (the latest state) or the cache's
-    own version, so that the cache never goes back in time. Only the first LIST with `consistent_first_list=False` may
-    use "0".
+    """When the reflector relists, it should ask for its last seen resourceVersion or for the latest state, so that the
+    cache never goes back in time. Only the initial LIST may use `resourceVersion="0"`.
     """
     state = ReflectorState("x", StreamingLists(enabled=False), consistent_first_list=consistent)
     lead_up(state)
@@ -260,8 +259,8 @@ def test_streaming_is_tried_again_after_an_outage_forced_a_plain_list(error: Exc
 
 
 def test_watch_gets_a_turn_after_a_failed_list() -> None:
-    """When watches and LISTs both keep failing, the reflector should try a watch between any two LISTs, even if ten
-    minutes have passed. Ten minutes of failures would otherwise trigger the next LIST.
+    """When watches keep failing and a relist fails too, the reflector should try another watch before it lists again,
+    even if the next relist is already due.
     """
     state = synced()
     for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
@@ -273,9 +272,8 @@ def test_watch_gets_a_turn_after_a_failed_list() -> None:
 
 @pytest.mark.parametrize(("between", "at_once"), [(BROKEN, True), (UNAVAILABLE, True), (LOST, False)])
 def test_second_410_needs_no_backoff_if_an_outage_came_in_between(between: Exception, at_once: bool) -> None:
-    """When watches fail with 410, then 503, then 410 again, the reflector should relist without backoff, because its
-    new resource version may simply have expired during the outage. With an unparsable event in place of the 503, it
-    should back off first.
+    """When two watches get 410 Gone with a server outage in between, the reflector should relist without backoff after
+    the second. The outage explains why the resourceVersion expired again.
     """
     state = synced()
     state.on_error(Phase.WATCH, EXPIRED, 0)
@@ -326,9 +324,8 @@ def test_watches_rejected_as_malformed_cause_one_relist_in_ten_minutes(status: i
 )
 @pytest.mark.parametrize("lived", [0.0, 60.0])
 def test_third_failed_watch_causes_a_list(error: Exception, lived: float) -> None:
-    """When watches keep failing without advancing the resource version, the reflector should relist after the third and
-    sixth failures, and then not for ten minutes. The first LIST may be served from the watch cache, but the second
-    should be a consistent read.
+    """When three watches in a row fail without making progress, the reflector should relist. If two such relists do not
+    help, it should wait ten minutes before relisting again.
     """
     state = synced()
     for latest in (False, True):
@@ -549,9 +546,9 @@ def test_complete_stream_resets_the_count_of_unfinished_ones() -> None:
     ("phase", "verb"),
     [(Phase.LIST, "list"), (Phase.CHECK_VERSION, "list"), (Phase.WATCH, "watch"), (Phase.STREAM, "watch")],
 )
-def test_each_phase_maps_to_its_api_verb(phase: Phase, verb: str) -> None:
-    """When `Phase.verb` labels a request in the metrics, it should be "list" for a LIST or a check of the server's
-    resource version, and "watch" for a WATCH or a streaming list.
+def test_reflector_requests_are_labelled_with_their_api_verb(phase: Phase, verb: str) -> None:
+    """When a reflector's request is labelled for metrics, the label should be its Kubernetes API verb. For example, a
+    streaming list (WatchList) counts as "watch", not "list".
     """
     assert phase.verb == verb
 

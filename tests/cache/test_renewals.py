@@ -17,9 +17,9 @@ def paused_at(now: float) -> Renewals:
     return renewals
 
 
-def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
-    """When the reflector reconnects a silent watch in case the connection is dead (a "renewal") and gets 410, it should
-    stop reconnecting silent watches for an hour, because each 410 costs a relist.
+def test_410_on_reconnect_suspends_idle_watch_reconnects_for_an_hour() -> None:
+    """When the reflector reconnects an idle watch as a precaution and gets 410 Gone, it should leave idle watches open
+    for the next hour, because each 410 costs a relist.
     """
     renewals = paused_at(100)
     assert not renewals.allowed(3699)
@@ -28,8 +28,8 @@ def test_expired_renewal_pauses_renewals_for_an_hour() -> None:
 
 @pytest.mark.parametrize(("now", "allowed"), [(PAUSE_SECONDS - 1, False), (PAUSE_SECONDS, True)])
 def test_410_prolongs_the_suspension_of_idle_watch_reconnects(now: float, allowed: bool) -> None:
-    """When the reflector has temporarily stopped reconnecting idle watches because a reconnect got 410, another 410
-    should prolong that suspension. Once the suspension is over, a 410 on an ordinary watch should not start a new one.
+    """When a precautionary reconnect of an idle watch gets 410 Gone, the reflector should avoid such reconnects for an
+    hour. Another 410 within that hour should extend the pause.
     """
     renewals = paused_at(0)
     renewals.on_error("20", now, expired=True)
@@ -38,9 +38,8 @@ def test_410_prolongs_the_suspension_of_idle_watch_reconnects(now: float, allowe
 
 @pytest.mark.parametrize(("now", "allowed"), [(1, True), (300, True), (301, False)])
 def test_410_soon_after_a_bookmark_does_not_stop_idle_watch_reconnects(now: float, allowed: bool) -> None:
-    """When the reflector reconnects an idle watch and gets 410, it should suspend such reconnects only if no bookmark
-    arrived in the last five minutes. Without bookmarks the resource version goes stale, so every reconnect could force
-    a relist.
+    """When a precautionary reconnect of an idle watch gets 410 Gone within five minutes of a bookmark, the reflector
+    should keep making such reconnects. The resourceVersion was fresh, so reconnecting was not to blame.
     """
     renewals = Renewals()
     renewals.on_bookmark(0)
@@ -56,9 +55,8 @@ def test_410_soon_after_a_bookmark_does_not_stop_idle_watch_reconnects(now: floa
 def test_idle_watches_are_not_reconnected_if_the_server_ignores_timeouts(
     trial: bool, now: float, allowed: bool
 ) -> None:
-    """When the reflector tests whether the server honors `timeoutSeconds` and the watch ends over 2 s early or late,
-    the reflector should temporarily stop reconnecting idle watches. Such a server times each connection itself, so a
-    repeatedly reconnected watch would never end normally.
+    """When a server turns out to ignore `timeoutSeconds` and end watches on its own schedule, the reflector should
+    temporarily leave idle watches open, instead of reconnecting them as a precaution against dead connections.
     """
     renewals = Renewals()
     renewals.on_broken_end(first_without_end=trial)
@@ -70,10 +68,11 @@ def test_idle_watches_are_not_reconnected_if_the_server_ignores_timeouts(
     ("watches", "late", "allowed"),
     [(1, WATCH_OVERDUE, True), (1, WATCH_OVERDUE + 1, False), (2, WATCH_OVERDUE + 1, True)],
 )
-def test_one_watch_is_left_open_after_a_watch_outlasts_its_timeout(watches: int, late: float, allowed: bool) -> None:
-    """When a watch outlasts its `timeoutSeconds` by over 15 s, the reflector should leave the next watch open to learn
-    when the server ends it. Normally it reconnects idle watches, and it should return to that if the second watch
-    overruns too.
+def test_next_watch_is_not_interrupted_after_a_watch_outlasts_its_timeout(
+    watches: int, late: float, allowed: bool
+) -> None:
+    """When a watch runs well past its `timeoutSeconds`, the reflector should not interrupt the next watch for being
+    idle, so that it can learn when this server really ends watches.
     """
     state, now = ReflectorState("widgets", StreamingLists(enabled=False)), 0.0
     state.on_list("10", now)

@@ -95,9 +95,9 @@ TABLE = {
 
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
-async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
-    """When an object becomes valid, becomes invalid or is deleted, a watch event and a relist should produce the same
-    cache contents and handler notifications. For example, a recreated object should cause a delete followed by an add.
+async def test_watch_and_relist_give_the_same_cache_and_handler_events(row: tuple, by: str):
+    """When an object is created, changed or deleted, the cache contents and handler events should be the same whether
+    the change arrives by watch or by relist. This includes objects that fail validation.
     """
     before, event, delivered, delivered_late = row
     bench = Bench()
@@ -383,7 +383,9 @@ def test_indexes_always_equal_indexes_rebuilt_from_scratch(steps: list):
 
 
 async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.MonkeyPatch):
-    """When an index is added while a list is being loaded, it should cover all objects of that list."""
+    """When an index is added to the cache in the middle of a relist, the new index should end up covering every
+    relisted object.
+    """
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(f"a{n}", 1, tags=["old"])) for n in range(5)))
@@ -448,8 +450,8 @@ async def test_object_is_stored_although_its_index_function_fails(function: Call
 
 
 async def test_bug_of_an_index_function_does_not_flood_the_log(caplog: pytest.LogCaptureFixture):
-    """When an index function fails for every object, the cache should log one traceback per exception type, and after
-    that only the number of affected objects, at 10 and at 100.
+    """When an index function raises for every object, the cache should log just one traceback per exception type, and
+    otherwise only an occasional count of the affected objects.
     """
     bench = Bench()
     bench.cache.add_index("broken", lambda one: one["spec"]["missing"] if one.name != "x" else 1 / 0)

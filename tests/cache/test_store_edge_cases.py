@@ -14,8 +14,8 @@ from tests.support import Bench, bad, by_spec, good, obj
 
 
 def test_object_of_another_type_counts_as_changed() -> None:
-    """When `unchanged` compares a raw `KubeObject` with a decoded object of another type, it should return False, even
-    if their resource versions are equal.
+    """When the cache compares two copies of an object that are instances of different Python classes, it should treat
+    the object as changed, even if both have the same resourceVersion.
     """
     raw = good(obj("a"))
     decoded = Item(raw.key, raw.uid, raw.resource_version, raw.labels, object())

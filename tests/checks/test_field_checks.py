@@ -130,9 +130,9 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
         ({"limits": {"cpu": ""}, "drainTimeout": "x"}, [("spec.limits.cpu", '""'), ("spec.drainTimeout", '"x"')]),
     ],
 )
-def test_invalid_quantity_fails_both_single_and_combined_validation(spec, problems):
-    """When a field has an invalid quantity such as "1GB", `checks.quantity` should report it. `Projection`, which runs
-    all field checks at once for speed, should reject the object too.
+def test_invalid_quantity_is_reported_with_its_path_and_value(spec, problems):
+    """When a field holds an invalid quantity such as "1GB", the validator `checks.quantity` should report the field's
+    path and value. The optimized code that validates all fields at once should reject the object too.
     """
     assert [one for check in SIZES for one in found(check, spec)] == problems
     assert Projection((c.steps, c.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
@@ -317,9 +317,9 @@ FEW = 3
 @given(
     st.lists(st.sampled_from([b"{}", b'{"other":1}', b'{"refesh":1}', b'{"refresh":null}', b"no JSON"]), max_size=20)
 )
-def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
-    """When a validator is configured for `spec.refresh`, but the objects have only the similar field `spec.refesh`, the
-    typo detector should report the mismatch. It looks for similar names only in the first few objects that it sees.
+def test_near_match_for_a_validated_field_is_reported_as_a_typo(specs: list[bytes]):
+    """When a validator is configured for `spec.refresh`, but the objects have only the similarly named `spec.refesh`,
+    the mismatch should be reported as a likely typo.
     """
     misspelt = MisspeltPaths([checks.duration("spec.refresh"), checks.duration("spec.nothing.like.it")])
     for spec in specs:

@@ -34,7 +34,9 @@ def parsed(text: str) -> int | None:
 
 
 def test_go_duration_table_is_complete():
-    """When the recorded results of Go's ParseDuration are loaded, they should have all 338 inputs, 157 of them valid."""
+    """When the test data file go_duration_table.json is loaded, no rows should be missing. It holds results of Go's
+    `time.ParseDuration`, with which other tests compare our duration parser.
+    """
     assert len(TABLE) == 338
     assert sum(row["ok"] for row in TABLE) == 157
 
@@ -269,7 +271,7 @@ def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
 
 
 @given(st.binary(max_size=30))
-def test_rules_never_raise(raw):
+def test_format_validators_never_raise_on_arbitrary_bytes(raw):
     """When the validator for durations, quantities, IntOrString or timestamps gets arbitrary bytes, it should return
     None or a short reason, and never raise.
     """
@@ -279,7 +281,7 @@ def test_rules_never_raise(raw):
 
 
 @pytest.mark.parametrize("kind", ["quantity", "time", "micro_time"])
-def test_rules_agree_with_recorded_server_responses(kind):
+def test_quantity_and_time_validators_agree_with_real_api_servers(kind):
     """When the quantity, Time and MicroTime validators get strings that were once sent to real API servers, they should
     accept exactly those that the servers accepted. The responses were recorded on Kubernetes 1.36 for Time, and on
     Kubernetes 1.20 for the other two types.

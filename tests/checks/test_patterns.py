@@ -56,7 +56,7 @@ def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
 
 @pytest.mark.long
 def test_a_repeated_group_handles_a_long_value() -> None:
-    """When a group in a CRD pattern repeats over 500,000 characters, the matcher should finish. A quadratic algorithm
-    would take many minutes.
+    """When a 500,000-character string is validated against a regular expression with a repeated group, matching should
+    finish promptly. A quadratic algorithm would take many minutes.
     """
     assert found(re.compile(r"^(.|\n)*\Z", re.ASCII), "line\n" * 100_000)

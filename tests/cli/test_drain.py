@@ -309,7 +309,7 @@ async def test_previously_cordoned_node_gets_no_uncordon_advice(
         ("get", "no node is cordoned by this drain"),
     ],
 )
-async def test_unreadable_node_gets_uncordon_advice_only_after_a_cordon(
+async def test_timeout_suggests_uncordon_only_if_a_cordon_was_sent(
     server: Simulation, cli: Cli, verb: str, last: str
 ) -> None:
     """When the API server stops responding and `drain` times out, it should suggest `kubectl uncordon` only if it had
@@ -429,9 +429,9 @@ async def test_invalid_arguments_are_rejected_before_any_request(
     assert (named in error, "s3cret" in error, server.requests) == (True, False, []), error
 
 
-async def test_webhook_text_is_escaped_and_missing_permission_is_named(server: Simulation, cli: Cli) -> None:
-    """When an admission webhook denies an eviction with a message that contains terminal escape codes, `drain` should
-    not print those codes raw. If RBAC also forbids listing PDBs, it should name the missing permission.
+async def test_blocked_drain_explains_itself_without_raw_escape_codes(server: Simulation, cli: Cli) -> None:
+    """When a webhook denies an eviction and RBAC forbids listing PDBs, `kube-informer drain` should report both
+    problems, without printing raw terminal escape codes from the webhook's message.
     """
     server.pod("n0")
     server.evictions.deny("\x1b[2Jwait")
@@ -509,8 +509,8 @@ async def test_dry_run_names_a_missing_node(server: Simulation, cli: Cli) -> Non
 
 @pytest.mark.parametrize(("mode", "code"), [("server", 1), ("client", 0)])
 async def test_failing_evictions_fail_a_server_dry_run(server: Simulation, cli: Cli, mode: str, code: int) -> None:
-    """When every eviction request gets a 500, `drain --dry-run=server` should exit with 1 and `--dry-run=client` with
-    0, as in kubectl. Both should print the server's error.
+    """When dry-run evictions get a 500, `kube-informer drain --dry-run=server` should print the error and exit with 1.
+    `--dry-run=client` sends the same requests, but should exit with 0 for compatibility with kubectl.
     """
     server.pod("n0")
     server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "etcd is away"), times=None)

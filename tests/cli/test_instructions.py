@@ -21,9 +21,11 @@ CHECK = "--check=duration:spec.nodeDrainTimeout"
         ["watch", CHECK, "--seconds=5"],
     ],
 )
-async def test_cluster_flags_precede_the_kubectl_commands(server: FakeApiServer, cli: Cli, command: list[str]) -> None:
-    """When `scan` or `watch` is run with `--context` and suggests `kubectl patch` commands, it should first tell the
-    user to add the same flag to each of those commands.
+async def test_user_is_told_to_add_context_to_suggested_kubectl_commands(
+    server: FakeApiServer, cli: Cli, command: list[str]
+) -> None:
+    """When the CLI is run with `--context` and suggests `kubectl patch` commands to fix invalid objects, it should
+    first remind the user to pass the same `--context` to kubectl.
     """
     server.create(CRDS, nodepools_crd(nodeDrainTimeout={"type": "string"}))
     server.create(NODEPOOLS, pool("a", "1"))

@@ -97,8 +97,8 @@ def test_strings_in_lists_get_a_max_length() -> None:
 
 
 def test_rule_is_appended_unless_it_is_redundant() -> None:
-    """When a CRD field already has `x-kubernetes-validations`, the patch from `scan --print-rules` should append its
-    CEL rule. It should add nothing if the same rule exists or the field's type makes it unnecessary.
+    """When the CLI generates a patch that adds a CEL validation rule to a CRD field, the patch should keep the field's
+    existing rules, and add nothing that the CRD already enforces.
     """
     other = {"rule": "self != ''"}
     made = make({"a": TEXT | {"x-kubernetes-validations": [other]}}, "quantity:spec.a")
@@ -170,9 +170,11 @@ def test_policy_does_not_escape_field_names(spec: dict[str, Any], check: str, pr
         ({"a": TEXT}, "duration:spec.a[*]", "does not say whether"),
     ],
 )
-def test_check_that_does_not_fit_the_schema_is_rejected(spec: dict[str, Any], check: str, message: str) -> None:
-    """When a CEL rule is requested for `--check duration:spec.a` but the CRD has no such field or declares it an
-    integer, rule generation should raise a CommandError that says so.
+def test_cel_rule_is_not_generated_for_a_missing_or_mistyped_field(
+    spec: dict[str, Any], check: str, message: str
+) -> None:
+    """When the CLI is asked to generate a CEL rule that validates a field as a duration, it should fail with an
+    explanation if the CRD lacks that field or declares it an integer.
     """
     with pytest.raises(CommandError, match=message):
         make(spec, check)
@@ -206,9 +208,8 @@ def test_field_names_are_escaped_for_cel(name: str, escaped: str) -> None:
 
 @pytest.mark.parametrize(("check", "version"), [("quantity:spec.a", "1.29"), ("quantity:spec.many[*]", "1.25")])
 def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -> None:
-    """When `scan --print-rules` prints CEL rules for a CRD, it should state the minimum Kubernetes version for them,
-    such as 1.29 for `isQuantity`. The command also prints a ValidatingAdmissionPolicy, whose rules should not affect
-    that minimum.
+    """When the CLI prints CEL validation rules to add to a CRD, it should state the minimum Kubernetes version that
+    they need, such as 1.29 for `isQuantity`.
     """
     asked = [parse_check("duration:spec.a"), parse_check(check)]
     text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
@@ -216,9 +217,9 @@ def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_every_check_has_a_rule_with_a_known_minimum_version(kind: str) -> None:
-    """When any type of `--check`, such as `duration` or `quantity`, is translated to CEL, the expression should call
-    only functions whose minimum Kubernetes version is listed in `cel.FUNCTIONS`.
+def test_generated_cel_uses_only_functions_with_a_known_minimum_version(kind: str) -> None:
+    """When the CLI generates a CEL expression to validate a field, for example as a duration, the expression should
+    call only functions whose minimum Kubernetes version is recorded in `cel.FUNCTIONS`.
     """
     called = set(re.findall(r"(\w+)\(", cel.expression("object", None, ["spec", None, "size"], kind)))
     assert called

@@ -145,11 +145,11 @@ MISSING = "(context fake) has no namespace"
     ids=str,
 )
 @pytest.mark.parametrize("command", ["scan", "watch"])
-async def test_empty_namespace_gets_a_note_if_it_may_be_wrong(
+async def test_empty_result_hints_that_the_namespace_may_be_wrong(
     server: FakeApiServer, cli: Cli, command: str, options: tuple[str, ...], namespaces: str | None, said: str
 ) -> None:
-    """When `scan` or `watch` finds no objects in a namespace that came from the kubeconfig context or is not known to
-    exist, it should print a note that the namespace may be wrong.
+    """When the CLI finds no objects in a namespace, it should hint that the namespace may be wrong. It should skip the
+    hint if the user passed `-n` and it can confirm that the namespace exists.
     """
     # `namespaces` is the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     kind = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
@@ -170,7 +170,9 @@ async def test_empty_namespace_gets_a_note_if_it_may_be_wrong(
 
 
 async def test_namespace_is_ignored_for_a_cluster_scoped_resource(server: FakeApiServer, cli: Cli) -> None:
-    """When a resource is cluster-scoped, a namespace should be ignored, as kubectl ignores it."""
+    """When the user runs `kube-informer scan nodes -n NAMESPACE`, the command should ignore `-n`, as kubectl does,
+    because nodes are cluster-scoped.
+    """
     found = await cli("scan", "nodes", "-n", "clusters", "--check", "quantity:status.capacity[*]", "-o", "json")
     assert (found.code, json.loads(found.out)["namespace"]) == (0, None)
 
@@ -200,7 +202,9 @@ async def test_nameless_item_alone_exits_with_1(server: FakeApiServer, cli: Cli)
 
 
 async def test_secret_values_stay_secret(server: FakeApiServer, cli: Cli) -> None:
-    """When Secrets are scanned, no value should be printed."""
+    """When `kube-informer scan` validates Secrets and finds an invalid value, it should not print that value in table,
+    JSON or YAML output.
+    """
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
     server.create(secrets, {"metadata": {"name": "s"}, "data": {"timeout": "hunter2"}})
@@ -252,8 +256,8 @@ async def test_crd_schema_reports_violations_and_unchecked_rules(server: FakeApi
 
 
 async def test_several_fix_commands_get_a_hint_to_unset_value(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan` prints several `kubectl patch` commands that read the corrected value from the shell variable VALUE,
-    it should advise running `unset VALUE` between them.
+    """When the CLI suggests several `kubectl patch` commands that each replace an invalid field with `$VALUE`, it
+    should advise `unset VALUE` between them, so that one object's value is not accidentally written to the next.
     """
     hint = "with `unset VALUE` before the next one"
     server.create(NODEPOOLS, pool("a", "1"))
@@ -552,9 +556,8 @@ async def test_suggested_fix_asks_the_user_for_the_correct_values(server: FakeAp
 
 
 async def test_kubectl_edit_is_suggested_for_a_field_that_must_be_a_string(server: FakeApiServer, cli: Cli) -> None:
-    """When a field must be a string but holds a number, the `scan` command should suggest `kubectl edit`, because
-    patching in an arbitrary string needs unwieldy escaping. The JSON output is meant for scripts, so it should still
-    contain a `kubectl patch` command.
+    """When `kube-informer scan` finds a number in a field that must be a string, it should suggest fixing it with
+    `kubectl edit`. With `-o json`, which is meant for scripts, it should suggest `kubectl patch` instead.
     """
     server.create(NODEPOOLS, pool("bad", 5))
     arguments = ("scan", "nodepools", "-A", "--check", "string:spec.nodeDrainTimeout")

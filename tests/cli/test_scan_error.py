@@ -185,8 +185,8 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
 
 @pytest.mark.parametrize("name", CASES)
 async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApiServer, cli: Cli, name: str) -> None:
-    """When `scan --error` gets a decode error from a controller's log, it should report only the object that caused the
-    error, and nothing once that object is deleted. The `--check` command that it suggests should find the same object.
+    """When a user pastes a decode error from a controller's log into `kube-informer scan --error`, the command should
+    find the object and field that caused it, and report no other object as invalid.
     """
     line, schema, good, bad, field, check = CASES[name]
     if schema:
@@ -281,10 +281,9 @@ async def test_inconclusive_match_is_reported_as_possible(
     assert printed.endswith(": none confirmed as invalid, 1 possible\n")
 
 
-async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` is given a Go unmarshal error about a number somewhere in `spec`, it should list an object
-    with a numeric field only as a possible cause. The exact field is unknown, so it should suggest no command to
-    validate that field.
+async def test_error_without_an_exact_field_yields_only_a_possible_cause(server: FakeApiServer, cli: Cli) -> None:
+    """When the CLI searches for the object behind a Go unmarshal error that says only that `spec` contains an
+    unexpected number, it should label a matching object "possible" rather than invalid.
     """
     for number in range(3):
         create(server, f"good-{number}", {"profile": "demo"})
@@ -297,9 +296,8 @@ async def test_error_that_names_only_spec_confirms_no_field(server: FakeApiServe
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` is given a decode error saying that a NodePool's `spec.size` must be an integer, and two API
-    groups define NodePool, it should consult their CRDs. A NodePool whose CRD declares that field a string should not
-    be reported as invalid.
+    """When the CLI searches for the NodePool behind an "expected an integer" decode error and two API groups define
+    NodePool, it should not blame the group whose CRD declares the failing field a string.
     """
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
@@ -345,9 +343,9 @@ async def test_each_error_of_a_log_on_stdin_is_searched(
     assert (await cli("scan", "--error", LIST + WEEK, "-n", "clusters")).code == 0
 
 
-async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When a log has more distinct decode errors than `scan --error` searches for (`MAX_ERRORS`) and no object matches
-    the searched errors, the command should exit with 2, because the result is incomplete.
+async def test_incomplete_search_that_finds_nothing_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
+    """When a log has so many different decode errors that the CLI investigates only some and finds no object to blame,
+    it should exit with 2 instead of reporting success.
     """
     server.create(NODEPOOLS, pool("a", "1w"))
     log = "".join(f'{LIST}time: invalid duration "x{number}"\n' for number in range(MAX_ERRORS)) + LIST + WEEK
@@ -355,11 +353,11 @@ async def test_too_many_errors_without_a_match_exit_with_2(server: FakeApiServer
     assert (found.code, found.json["moreErrors"]) == (2, True)
 
 
-async def test_all_invalid_objects_are_reported_beyond_the_sample_size(
+async def test_every_offending_object_is_reported_not_just_a_sample(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `scan --error` is given a decode error about the duration "1w" and 30 objects contain that value, it should
-    report all 30. The limit on how many objects it samples for its analysis, 10 here, should not truncate the result.
+    """When the CLI searches for the objects behind a decode error about the invalid duration "1w" and many objects
+    contain that value, it should report all of them, not just a sample.
     """
     monkeypatch.setattr(survey, "_SAMPLE", 10)
     for number in range(90):
@@ -435,12 +433,11 @@ async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServ
         {"description": "As time.ParseDuration, and also 1d or 1w."},
     ],
 )
-async def test_match_without_a_kind_is_possible_until_confirmed(
+async def test_error_that_names_no_kind_yields_only_a_possible_cause(
     server: FakeApiServer, cli: Cli, schema: dict[str, str]
 ) -> None:
-    """When a logged error about the invalid duration `1w` names no Kubernetes kind, `scan --error` should list an
-    object with that value only as a possible cause. It should print a follow-up command that confirms the object as
-    invalid.
+    """When the CLI searches for the object behind a decode error that names no Kubernetes kind, it should label a
+    matching object "possible" rather than invalid, and print a command that confirms the suspicion.
     """
     server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
     for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():
@@ -469,9 +466,8 @@ async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
 
 
 async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` is given an error about the invalid duration "1w" and finds that value in a field that the
-    CRD describes as a name, it should not call the object invalid. It should list the object only as a possible cause
-    of the error.
+    """When the CLI searches for the object behind an error about the invalid duration "1w" and finds an object whose
+    account name is "1w", it should label that object "possible" rather than invalid.
     """
     server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
     create(server, "a", {"account": "1w"})
@@ -481,8 +477,8 @@ async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeA
 
 
 async def test_named_resource_is_trusted_unless_the_log_names_another(server: FakeApiServer, cli: Cli) -> None:
-    """When the user runs `scan nodepools --error ...`, the command should assume that the decode error is about
-    NodePools, unless the error names a different kind that the cluster serves.
+    """When a user runs `kube-informer scan nodepools --error LOG` to find the object behind a decode error, the command
+    should blame a matching NodePool, unless the error names another kind that the cluster serves.
     """
     server.add_resource(SHOPS)
     create(server, "a", {"timeout": "1w"})
@@ -504,9 +500,8 @@ async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
 
 
 async def test_python_client_error_gets_a_command_that_finds_the_object(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` is given the Python client's "Invalid value for `containers`, must not be `None`", a format
-    that it cannot analyze, it should fail and suggest another command. That command should find a pod that lacks
-    `spec.containers`.
+    """When the CLI is asked which object caused a Python client error about missing `containers`, it should say that it
+    cannot analyze that error, and print a `scan` command that finds pods without `spec.containers`.
     """
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
     said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error

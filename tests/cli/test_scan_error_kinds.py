@@ -74,9 +74,9 @@ async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str)
         'time: invalid duration "shops.shop.test"',
     ],
 )
-async def test_unreliable_mention_is_not_used_as_the_kind(cli: Cli, log: str) -> None:
-    """When a log passed to `scan --error` does not clearly link a resource name to its decode error, the command should
-    leave the error's kind unknown. For example, the name may appear only in a different log entry.
+async def test_kind_is_not_guessed_from_unrelated_text_in_the_log(cli: Cli, log: str) -> None:
+    """When the CLI analyzes a log with a decode error, it should not guess the failing object's Kubernetes kind from
+    unrelated text, such as a resource name in a different log entry.
     """
     assert await scan(cli, log) == ([None], [])
 
@@ -131,17 +131,16 @@ async def test_mention_of_an_unrelated_kind_does_not_hide_the_object(
 
 
 async def test_resource_argument_overrides_a_kind_mentioned_in_the_log(cli: Cli) -> None:
-    """When `scan nodepools --error LOG` is given a decode error whose log line mentions another resource in passing, it
-    should still report the NodePool that contains the offending value as invalid.
+    """When a user tells the CLI to search NodePools for the cause of a logged decode error, the CLI should report the
+    matching NodePool, even if the log line mentions another resource in passing.
     """
     log = f"ERROR cannot create shops.shop.test: {WEEK}\nERROR failed to list *v1.Shop: illegal base64 data"
     assert await scan(cli, log, "nodepools") == ([None, "Shop"], ["pool spec.timeout"])
 
 
 async def test_fully_qualified_kind_wins_over_an_ambiguous_one_in_the_log(server: FakeApiServer, cli: Cli) -> None:
-    """When a log passed to `scan --error` repeats a decode error with and without the kind's API group, the command
-    should report the invalid object in the named group. A same-named kind in another group should not make the result
-    uncertain.
+    """When two API groups define the same kind and only one log line about a decode error names the group, the CLI
+    should use that group to identify the invalid object.
     """
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
@@ -172,8 +171,8 @@ async def test_objects_without_the_missing_field_are_listed_as_possible_causes(
 
 
 async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` is given a decode error about a missing field, and the CRD also requires that field, the
-    command should report an object without the field as definitely invalid.
+    """When the CLI searches for the object behind a "missing field" decode error and the CRD requires that field, it
+    should report an object without the field as invalid, not merely as a possible cause.
     """
     zones = {"type": "array", "items": TEXT}
     server.create(
@@ -188,8 +187,8 @@ async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiSer
 async def test_objects_without_a_jackson_type_id_are_listed_as_possible_causes(
     server: FakeApiServer, cli: Cli, auth: Any
 ) -> None:
-    """When Jackson (the Java JSON library) reports "missing type id property 'type'" for `auth`, `scan --error` should
-    list the objects whose `spec.auth.type` is absent or null as possible causes.
+    """When a user gives the CLI a Java (Jackson) decode error saying that a field named `auth` has no `type`, the CLI
+    should list objects with a missing or null `spec.auth.type` as possible causes.
     """
     create(server, "good", {"auth": {"type": "tls"}})
     create(server, "bad", {"auth": auth})

@@ -121,8 +121,8 @@ async def test_scan_stops_retrying_when_a_storage_read_error_repeats(cli: Cli, s
 
 
 async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
-    """When `scan` is looking for the object that makes a LIST fail and RBAC forbids `get`, it should report the 403 and
-    list no object as invalid.
+    """When a LIST fails on an unconvertible object and RBAC forbids fetching objects individually to identify it,
+    `kube-informer scan` should stop searching and report the 403.
     """
     server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
     choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)

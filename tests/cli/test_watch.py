@@ -101,11 +101,11 @@ async def test_deletion_of_a_quarantined_object_is_printed_once(
 
 
 @pytest.mark.parametrize("once_good", [False, True])
-async def test_deletion_right_after_the_quarantine_is_printed_once(
+async def test_deletion_of_a_newly_invalid_object_is_printed_once(
     server: FakeApiServer, capsys: pytest.CaptureFixture[str], once_good: bool
 ) -> None:
-    """When an object becomes invalid and is deleted right away, the `watch` command should print QUARANTINED and then
-    DELETED, once each. A new object with the same name should be printed as ADDED.
+    """When an object fails validation and is deleted right away, `kube-informer watch` should print one QUARANTINED
+    line for the validation failure and then one DELETED line.
     """
     async with watching(server, capsys) as screen:
         await screen.lines()
@@ -157,8 +157,12 @@ async def test_new_cause_of_an_outage_is_printed_once(
         assert await screen.lines() == ["HEALTH      live"]
 
 
-async def test_token_is_read_again(server: FakeApiServer, capsys: pytest.CaptureFixture[str], tmp_path: object) -> None:
-    """When the token in the kubeconfig was rotated, the watch should go on with the new one."""
+async def test_watch_command_survives_a_token_rotation(
+    server: FakeApiServer, capsys: pytest.CaptureFixture[str], tmp_path: object
+) -> None:
+    """When the kubeconfig's token is rotated while `kube-informer watch` is running, the command should reconnect with
+    the new token and keep printing events.
+    """
     import os
     from pathlib import Path
 

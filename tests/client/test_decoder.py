@@ -136,7 +136,7 @@ def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
         pytest.param([builtin("a"), builtin("b"), b'{"metadata":{"name":"c"},"x":NaN}'], id="no JSON"),
     ],
 )
-def test_misleading_item_boundaries_do_not_change_the_page(items: list[bytes]) -> None:
+def test_list_with_irregular_items_is_split_correctly(items: list[bytes]) -> None:
     """When a LIST response has irregular items, such as a `null` or an object with other objects nested inside, the
     streaming decoder should still split the response into the correct items.
     """
@@ -229,8 +229,8 @@ def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
 
 
 def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When every second item in a LIST response has an extra field before `kind`, the decoder should still split the
-    items quickly. At most a few should need the slow fallback of counting brackets.
+    """When the items of a LIST response do not all begin with the same JSON fields, the decoder should still find where
+    each item starts, and only rarely fall back to slow scanning.
     """
     monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
     items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
@@ -259,10 +259,9 @@ def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes,
     ("form", "around"),
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
-def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, beyond: int, lists: int) -> None:
-    """When an object's JSON is nested exactly `MAX_DEPTH` levels deep, the decoder should accept it, but one more level
-    should make it invalid. The JSON is as short as possible, because the decoder skips this check for objects too short
-    to exceed the limit.
+def test_nesting_limit_is_exact_even_for_compact_json(form: bytes, around: int, beyond: int, lists: int) -> None:
+    """When an object's JSON is nested exactly as deep as the decoder's limit, the decoder should accept it. One more
+    level should make the object invalid, however compact the JSON is.
     """
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists

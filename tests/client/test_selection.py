@@ -174,8 +174,8 @@ async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: 
 
 @pytest.mark.parametrize("spec", ["good", "?"])
 async def test_object_that_loses_all_labels_is_removed(spec: str) -> None:
-    """When the label selector is `app` and a MODIFIED event shows an object without any labels, the informer should
-    remove the object from its cache, even if the object is also invalid.
+    """When an informer selects on the label `app` and a MODIFIED event shows an object without any labels, the informer
+    should remove that object from its cache, even if the event contains invalid UTF-8.
     """
     changed = widget(spec=spec)
     del changed["metadata"]["labels"]
@@ -221,11 +221,11 @@ MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"
         pytest.param({"filter_labels": False}, [page(A, HAS)], [result("b", q="y")], "a b has", id="switched off"),
     ],
 )
-async def test_selector_used_as_a_server_query_is_not_filtered_locally(
+async def test_results_are_kept_if_none_has_the_selected_label(
     options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
 ) -> None:
-    """When a server treats the label selector `q=x` as a search query and returns only objects without a `q` label, the
-    informer should cache those objects instead of filtering them out on the client.
+    """When an informer selects `q=x` and none of the returned objects has a `q` label, the informer should cache them
+    anyway. Some aggregated API servers use the label selector to carry search parameters.
     """
     options = {"label_selector": "q=x"} | options
     settings = InformerOptions(initial_list="stream" if options.pop("stream", False) else "list")
@@ -246,9 +246,8 @@ async def test_selector_used_as_a_server_query_is_not_filtered_locally(
 async def test_list_without_the_selected_label_is_cached_only_for_custom_kinds(
     resource: Resource, cached: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a LIST of a custom kind returns only objects without the selector's label, the informer should cache them
-    and log one hint. Some aggregated API servers treat selectors as search queries. For a built-in kind such as Pod,
-    the informer should drop such objects.
+    """When a LIST with the label selector `q=x` returns only objects without that label, the informer should drop Pods
+    but keep objects of a custom kind, whose aggregated API server may interpret selectors differently.
     """
     async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), page(A), times=None)

@@ -50,7 +50,9 @@ def test_each_object_has_one_shard(uid: str, total: int) -> None:
 
 @pytest.mark.parametrize(("index", "total"), [(-1, 2), (2, 2), (0, 0)])
 def test_index_out_of_range_is_rejected(index: int, total: int) -> None:
-    """When the shard index is out of range, it should raise a ValueError with the index and the total."""
+    """When `Shard(index, total)`, which selects one replica's share of the objects, gets an index outside
+    `range(total)`, the constructor should raise a ValueError that names both numbers.
+    """
     with pytest.raises(ValueError, match=f"shard {index} of {total}"):
         Shard(index, total)
 
@@ -174,9 +176,9 @@ async def test_deletion_in_another_shard_is_not_reported() -> None:
 
 
 @pytest.mark.parametrize("end", [End.CLOSE, End.DROP, End.RESET])
-async def test_watch_ending_during_a_read_pause_loses_no_event(end: End) -> None:
-    """When a watch closes or breaks while a sharded informer has paused reading to batch events, every change to the
-    shard's objects should still reach the cache.
+async def test_sharded_informer_loses_no_update_when_a_busy_watch_ends(end: End) -> None:
+    """When an informer caches only one shard of the objects and its watch ends right after a burst of updates, every
+    update to that shard should still reach the cache.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         made = {
@@ -198,9 +200,9 @@ async def test_watch_ending_during_a_read_pause_loses_no_event(end: End) -> None
                     await informer.wait_until(key, lambda obj, turn=turn: obj["spec"].get("turn") == turn, timeout=60)
 
 
-async def test_other_shards_delay_an_event_by_at_most_one_batch() -> None:
-    """When the server also sends events for objects of other shards, a sharded watch should deliver its own event
-    within `BUSY_DELAY`, the time for which events may be held back to form a batch.
+async def test_events_of_other_shards_do_not_hold_up_a_sharded_watch() -> None:
+    """When objects are sharded across replicas but the server sends events for all of them, a replica's watch should
+    still deliver an event for its shard within a few hundredths of a second.
     """
     clock = asyncio.get_running_loop().time
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:

@@ -42,8 +42,10 @@ def written(draw: st.DrawFn, value: Any) -> str:
 
 @pytest.mark.long
 @given(st.data(), st.dictionaries(TEXT, VALUES, max_size=5), SPACE)
-def test_object_fields_agree_with_a_json_parser(data: st.DataObject, value: dict[str, Any], around: str) -> None:
-    """When `members` splits a valid JSON object into raw fields, they should decode to the original names and values."""
+def test_splitting_a_json_object_preserves_every_field(data: st.DataObject, value: dict[str, Any], around: str) -> None:
+    """When the function `members()` splits a random JSON object into fields without decoding their values, every field
+    should keep its name and value.
+    """
     text = around + data.draw(written(value)) + around
     assert {name: json.loads(bytes(raw)) for name, raw in members(text.encode()).items()} == value
 
@@ -67,8 +69,10 @@ def test_arbitrary_bytes_raise_only_scan_error(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("make", [bytes, bytearray, memoryview])
-def test_all_buffer_types_give_the_same_elements(make: Any) -> None:
-    """When a JSON array is passed as bytes, bytearray or memoryview, `elements` should return the same items."""
+def test_array_is_split_alike_from_bytes_bytearray_and_memoryview(make: Any) -> None:
+    """When the function `elements()` splits a JSON array into its items, the result should be the same for bytes, a
+    bytearray and a memoryview.
+    """
     assert [bytes(one) for one in elements(make(b'[1, {"a": [2]}, "]"]'))] == [b"1", b'{"a": [2]}', b'"]"']
 
 

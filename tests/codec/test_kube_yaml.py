@@ -83,9 +83,9 @@ def test_dump_quotes_ambiguous_strings() -> None:
 
 @pytest.mark.parametrize("first", ["a: 1", '{"a": 1}', "---\n---\na: 1"])
 @pytest.mark.parametrize("notes", ["---\nnote: ask: Zoë", "--- @Zoë's", "...\n@Zoë's"])
-def test_load_ignores_notes_after_the_first_document(first: str, notes: str) -> None:
-    """When invalid YAML follows the first document and a `---`, `load` should return that document, and `load_all`
-    should raise.
+def test_load_ignores_invalid_yaml_after_the_first_document(first: str, notes: str) -> None:
+    """When the first document of a YAML file is valid and the second is not, `kube_yaml.load` should return the first
+    document, while `kube_yaml.load_all` should raise ValueError.
     """
     assert kube_yaml.load(f"{first}\n{notes}") == {"a": 1}
     with pytest.raises(ValueError, match=r"^line "):

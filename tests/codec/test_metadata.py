@@ -38,16 +38,16 @@ HEADS = [
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
 def test_tolerant_reader_recovers_the_valid_identity_fields(meta: bytes, head: Head) -> None:
-    """When an object's metadata is partly malformed, `read_head_tolerant` should return the intact fields, such as the
-    UID. It should leave out the name if the object's namespace/name cannot be determined reliably.
+    """When an object's metadata is partly malformed, `read_head_tolerant` should still return the intact fields. For
+    example, an annotation with invalid UTF-8 should not prevent reading the object's name.
     """
     assert metadata.read_head_tolerant(b'{"metadata":' + meta + b',"spec":NaN}') == head
 
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
 def test_fast_reader_agrees_with_the_tolerant_reader(meta: bytes, head: Head) -> None:
-    """When `read_head` can read an object's metadata, it should return the same as `read_head_tolerant`, its slower
-    fallback for malformed JSON.
+    """When the fast metadata parser `read_head` accepts an object, it should return the same name, UID and other fields
+    as the slower, error-tolerant parser `read_head_tolerant`.
     """
     fast = metadata.read_head(b'{"metadata":' + meta + b"}")
     assert fast is None or fast == head

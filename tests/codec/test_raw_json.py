@@ -175,9 +175,9 @@ OBJECT = b'{"metadata":{"name":"a"}}'
         (b'{"type":"ADDED","object":null}', None),
     ],
 )
-def test_fast_split_handles_only_the_server_layout(line: bytes, guess: bytes | None) -> None:
-    """When an ADDED or MODIFIED watch event is formatted exactly as the API server writes it, `split_event_fast` should
-    return the object's JSON, and otherwise None.
+def test_fast_event_parser_accepts_only_the_api_servers_exact_formatting(line: bytes, guess: bytes | None) -> None:
+    """When `split_event_fast` parses a watch event, it should extract the object only from an ADDED or MODIFIED event
+    in the API server's exact formatting. Even an extra space after a colon should make it return None.
     """
     around = b"}}\n" + line + b"}}\n"
     assert raw_json.split_event_fast(line, 0, len(line)) == guess
@@ -200,9 +200,9 @@ PIECES = [
 
 
 @given(st.sampled_from(PIECES[:2]), st.lists(st.sampled_from(PIECES), max_size=6))
-def test_fast_split_agrees_with_the_full_split(opening: bytes, pieces: list[bytes]) -> None:
-    """When `split_event_fast` extracts a parsable object from a watch event, `split_event` should extract the same
-    bytes.
+def test_fast_and_general_event_parsers_extract_the_same_object(opening: bytes, pieces: list[bytes]) -> None:
+    """When the optimized parser `split_event_fast` extracts a valid object from a random watch event, the
+    general-purpose parser `split_event` should extract the same bytes.
     """
     line = b"".join((opening, *pieces))
     guess = raw_json.split_event_fast(line, 0, len(line))
@@ -227,7 +227,9 @@ def test_fast_split_agrees_with_the_full_split(opening: bytes, pieces: list[byte
     ],
 )
 def test_malformed_event_is_rejected_without_quoting_it(line: bytes) -> None:
-    """When a line is not a watch event, it should be rejected without quoting its content."""
+    """When a line of a watch response is not a valid event, `split_event` should raise an error that does not quote the
+    line, which could contain secrets.
+    """
     with pytest.raises(WireError, match="a line of the watch") as caught:
         raw_json.split_event(line)
     assert "hunter2" not in str(caught.value)
@@ -259,8 +261,8 @@ def test_invalid_json_is_explained(raw: bytes, text: str | None, strict: str | N
 
 @SPECS
 def test_decoding_malformed_bytes_raises_only_value_error(spec: bytes) -> None:
-    """When an object with a malformed spec is decoded, any exception should be a ValueError with a short message. If
-    the object is valid JSON, its metadata should still be readable.
+    """When an object's spec contains troublesome data, such as invalid UTF-8 or 100,000 nested lists, `decode_json` and
+    `decode_member` should either succeed or raise a ValueError with a short message.
     """
     raw = obj("bad", spec)
     for decode in (raw_json.decode_json, lambda one: raw_json.decode_member(one, "spec")):

@@ -8,9 +8,9 @@ from .generate import PAGE, page, problems
 from .marks import Mark, Row, marks, read_marks, rows
 
 
-def test_every_row_of_the_matrix_has_a_test() -> None:
-    """When `rows.toml` lists an applicable test case of client-go or controller-runtime, one of our tests should cite
-    it with `@pytest.mark.upstream`. No test should cite a case that is not listed.
+def test_every_listed_upstream_test_case_has_a_counterpart() -> None:
+    """When our checklist of client-go and controller-runtime tests, `rows.toml`, lists a case as relevant to this
+    library, one of our tests should cite that case with `@pytest.mark.upstream`.
     """
     assert problems(rows(), marks()) == []
 
@@ -55,9 +55,9 @@ NOT_HERE = Row("a_test.go", "Two", "something else", "no such feature")
     ],
     ids=["no test", "skipped", "unknown row", "not applicable", "two verdicts"],
 )
-def test_each_mismatch_is_reported(answers: list[Mark], said: str) -> None:
-    """When the list of client-go's test cases disagrees with our `@pytest.mark.upstream` decorators, `problems` should
-    report it, for example a case that has no test or only a skipped test.
+def test_coverage_check_reports_mismatches_with_the_upstream_test_list(answers: list[Mark], said: str) -> None:
+    """When our test suite is checked against a list of client-go test cases that it must cover, the check should report
+    each mismatch, such as a case whose test is missing or skipped.
     """
     [problem] = problems([ROW, NOT_HERE], answers)
     assert said in problem

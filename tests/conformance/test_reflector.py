@@ -407,8 +407,8 @@ async def test_429_on_a_watch_causes_no_relist() -> None:
     reason="there is no window after which a LIST follows (upstream's is 0 by default, so it lists at once): each InternalError takes a step of the backoff; a LIST follows the third and the sixth watch in a row that brought nothing, then one each ten minutes, since it costs a struggling server most",
 )
 async def test_internal_errors_restart_the_watch_with_backoff() -> None:
-    """When every watch ends with an InternalError, the reflector should reopen the watch with exponential backoff, and
-    relist only three times in 20 minutes.
+    """When every watch ends with an InternalError, the reflector should reopen the watch with exponential backoff. It
+    should relist only occasionally, because a LIST is expensive for a struggling server.
     """
     source = Scripted(watches=[[1.0, INTERNAL]] * 31)
     async with reflecting(source):

@@ -104,7 +104,9 @@ async def test_all_handlers_resync_together(source: FakeListerWatcher) -> None:
 
 @pytest.mark.upstream("shared_informer_test.go: ListenerResyncPeriodsDelayed", verdict="same")
 async def test_slow_handler_still_receives_resyncs(source: FakeListerWatcher) -> None:
-    """When a handler is slow, it should still receive the initial objects and the resyncs."""
+    """When an informer resyncs every second and a handler spends several seconds on its first event, that handler
+    should afterwards receive every resync that happened in the meantime.
+    """
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))
     slow: list[str] = []
@@ -399,8 +401,10 @@ async def test_late_handler_syncs_after_its_initial_calls(source: FakeListerWatc
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerShutdown (3)", verdict="same")
 @pytest.mark.parametrize("when", ["before the start", "after the sync", "never started"])
-async def test_no_task_is_left(source: FakeListerWatcher, when: str) -> None:
-    """When an informer with a handler ends, or never begins, no task should be left."""
+async def test_stopped_or_unstarted_informer_leaves_no_asyncio_task(source: FakeListerWatcher, when: str) -> None:
+    """When an informer with an event handler has been stopped or was never started, it should leave no asyncio task
+    running.
+    """
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     if when != "after the sync":
@@ -451,7 +455,9 @@ async def test_removal_waits_for_the_running_call(source: FakeListerWatcher, fai
 @pytest.mark.upstream("shared_informer_test.go: ShutDownEventHandler_Lifecycles (3)", verdict="same")
 @pytest.mark.parametrize("when", ["never started", "added early", "added late"])
 async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatcher, when: str) -> None:
-    """When a handler has no call in progress, `remove` should return at once, whether or not the informer has started."""
+    """When an idle event handler is removed from an informer, the removal should finish at once, whether or not the
+    informer has started.
+    """
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     early = informer.add_handler(on_add=ignore)

@@ -120,8 +120,8 @@ def test_object_is_found_under_each_index_value() -> None:
 
 @pytest.mark.upstream("listers_test.go, dynamiclister/lister_test.go: ListAll (3)", verdict="same")
 def test_selector_filters_a_large_cache() -> None:
-    """When 2,000 of 20,000 cached objects have a label, `Lister.list` should return those 2,000 for a matching
-    selector, all objects without a selector, and none for a selector that matches nothing.
+    """When `Lister.list` is called with a label selector on a cache of 20,000 objects, it should return exactly the
+    matching objects.
     """
     cache: Cache[int] = Cache()
     for number in range(20_000):

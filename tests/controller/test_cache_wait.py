@@ -63,8 +63,7 @@ async def test_create_is_awaited_if_the_field_selector_matches(server, options, 
 
 async def test_reconcile_does_not_wait_for_a_cache_filtered_by_a_computed_field(server):
     """When a reconcile creates a Job and the Job informer selects on the server-computed field `status.successful`, the
-    next reconcile should not be delayed. Normally it waits until earlier writes are cached, but this Job may never
-    match the selector.
+    next reconcile should not wait for that Job to be cached. The Job may never match the selector.
     """
     server.add_resource(JOBS)
     job = {"metadata": POD["metadata"]}
@@ -101,9 +100,8 @@ async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(s
     ids=str,
 )
 async def test_next_reconcile_waits_for_a_v1pod_whose_metadata_matches_the_selector(server, options, expected):
-    """When a reconcile creates a pod with `CoreV1Api` and passes the result to `Context.wrote`, the next reconcile
-    should wait until the pod is cached. It should not wait if the informer's selector excludes the pod or uses a field
-    outside `metadata`.
+    """When a reconcile creates a pod through `CoreV1Api` and reports that write with `Context.wrote`, the next
+    reconcile should wait for the pod to be cached only if its metadata alone satisfies a pod informer's selector.
     """
     server.add_resource(PODS)
 

@@ -89,9 +89,9 @@ async def test_concurrently_added_condition_is_kept(server: FakeApiServer, known
     assert {one["type"]: one["status"] for one in conditions} == {"Paid": "True", "Ready": "True"}
 
 
-async def test_metadata_only_writes_keep_unseen_fields(server: FakeApiServer) -> None:
-    """When the informer caches only metadata, `Context.patch_status` should keep the conditions that the cache lacks,
-    and `Context.patch` should not mistake the removal of a spec field for a no-op.
+async def test_status_and_spec_patches_work_with_a_metadata_only_cache(server: FakeApiServer) -> None:
+    """When a controller caches only object metadata, its status and spec patches should still work correctly. For
+    example, setting the Ready condition should not erase another client's condition.
     """
     foreign = {"type": "Paid", "status": "True", "reason": "Card"}
     server.create(WEBSITES, website(paused=True) | {"status": {"conditions": [foreign]}})
@@ -115,9 +115,9 @@ async def test_metadata_only_writes_keep_unseen_fields(server: FakeApiServer) ->
     assert not any(b'"name"' in one.body for one in server.requests if one.method == "PATCH")
 
 
-async def test_finalizer_can_patch_the_status_of_a_quarantined_sensitive_object(server: FakeApiServer) -> None:
-    """When an object is quarantined as invalid and its resource has `sensitive=True` (treated like a Secret), a
-    finalizer should still be able to patch its status, so that the deletion completes.
+async def test_finalizer_can_patch_the_status_of_an_invalid_confidential_object(server: FakeApiServer) -> None:
+    """When an object of a confidential, Secret-like resource fails the informer's validation and is then deleted, its
+    finalizer should still be able to patch the status. Otherwise the object would be stuck in Terminating.
     """
     secret = evolve(WEBSITES, sensitive=True)
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"]}

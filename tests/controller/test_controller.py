@@ -217,8 +217,8 @@ async def test_quarantined_object_is_not_reconciled_until_fixed(server: FakeApiS
 
 @pytest.mark.parametrize("refresh", ["1m", "1"], ids=["readable", "withheld"])
 async def test_finalize_is_repeated_until_it_is_done(server: FakeApiServer, refresh: str) -> None:
-    """When a finalizer's cleanup function returns a `Requeue`, the controller should keep the finalizer and call the
-    function again, even if the object is quarantined as invalid.
+    """When a finalizer's cleanup function asks to be requeued, the controller should keep the finalizer and call the
+    function again later, even for an object that fails the informer's validation.
     """
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
@@ -257,8 +257,8 @@ def owns_config_maps(manager: Any, controller: Any) -> None:
 
 
 async def test_new_object_costs_two_reconciles(server: FakeApiServer) -> None:
-    """When a new Website gets a finalizer, a ConfigMap and a status, the controller should need only two reconciles,
-    and send each of the three writes once.
+    """When a controller handles a new object by adding a finalizer, applying a ConfigMap and patching the status, it
+    should send each write once. Together, these writes should trigger only one further reconcile.
     """
     runs = Runs(publish)
 
@@ -282,7 +282,9 @@ async def test_new_object_costs_two_reconciles(server: FakeApiServer) -> None:
 
 
 async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -> None:
-    """When an owned object is changed or deleted by others, it should be brought back."""
+    """When another client edits or deletes a ConfigMap that a controller manages, the controller should reconcile the
+    ConfigMap's owner again, and so revert the edit or recreate the ConfigMap.
+    """
     server.create(WEBSITES, website())
     async with operating(server, publish, owns_config_maps):
         await asyncio.sleep(5)
@@ -299,9 +301,8 @@ async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -
 async def test_watches_reconciles_the_old_and_new_target_of_a_reference(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a ConfigMap watched with `Controller.watches` is edited to refer to object b instead of object a, the
-    controller should reconcile both objects. An earlier exception in the user's function that reads this reference
-    should only be logged.
+    """When a controller watches ConfigMaps that refer to its objects, and a ConfigMap's reference changes from object
+    "a" to object "b", the controller should reconcile both objects.
     """
     for name in "ab":
         server.create(WEBSITES, website(name))
@@ -388,7 +389,9 @@ async def test_own_writes_keep_the_backoff(server: FakeApiServer) -> None:
 
 
 async def test_next_reconcile_sees_the_previous_writes(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a reconcile has written, the next reconcile should see that write."""
+    """When a reconcile increments a counter in its object's status, the next reconcile should receive the object with
+    the new count.
+    """
     server.create(WEBSITES, website())
     seen: list[int] = []
 
@@ -412,7 +415,7 @@ async def test_next_reconcile_sees_the_previous_writes(server: FakeApiServer, ca
     assert "have not seen" not in caplog.text
 
 
-async def test_unseen_write_delays_the_next_reconcile_by_ten_seconds(
+async def test_next_reconcile_waits_at_most_ten_seconds_for_a_write_to_be_cached(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a reconcile's write has not reached the cache after 10 s, the controller should log a warning and start the
@@ -542,10 +545,12 @@ async def test_next_reconcile_sees_the_write_of_a_cancelled_one(server: FakeApiS
     assert seen == [0, 1, 2]
 
 
-async def test_own_status_write_does_not_retry_a_terminal_error(
+async def test_status_patch_before_a_terminal_error_triggers_no_new_reconcile(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a reconcile patches the status and raises TerminalError, it should not be retried."""
+    """When a reconcile records a permanent failure in the status and then raises TerminalError to prevent retries, the
+    watch event for that status change should not trigger another reconcile.
+    """
     server.create(WEBSITES, website())
 
     async def give_up(_obj: KubeObject, context: Context) -> None:
@@ -560,7 +565,9 @@ async def test_own_status_write_does_not_retry_a_terminal_error(
 
 
 async def test_recreating_a_dependent_does_not_bypass_the_backoff(server: FakeApiServer) -> None:
-    """When a failing reconcile recreates its dependent each time, it should still back off exponentially."""
+    """When every reconcile deletes and recreates an owned ConfigMap and then fails, the controller should retry with
+    exponential backoff. The ConfigMap's watch events should not trigger earlier retries.
+    """
     server.create(WEBSITES, website())
 
     async def replace(_obj: KubeObject, context: Context) -> None:
@@ -765,12 +772,11 @@ async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: 
 
 
 @pytest.mark.parametrize("lost", [False, True])
-async def test_late_delete_event_does_not_repeat_the_cleanup(
+async def test_cleanup_is_repeated_only_if_the_delete_event_is_lost(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
 ) -> None:
-    """When the controller has removed its finalizer and the DELETED event arrives late, the finalizer's cleanup
-    function should not run again. If the event is lost, the stale cache still shows the finalizer, so the cleanup
-    should run once more, with no error logged.
+    """When a finalized object lingers in the cache because its DELETED event is late, the controller should not repeat
+    the finalizer's cleanup. Only an event that is lost altogether should cause a second cleanup.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", WEBSITES), faults.Drip(1000, chunk=10_000))
@@ -1067,7 +1073,7 @@ async def test_metrics_can_be_scraped_from_another_thread(server: FakeApiServer)
         assert found == pytest.approx(20, abs=1)
 
 
-async def test_next_reconcile_waits_for_a_cache_that_is_not_a_trigger(server: FakeApiServer) -> None:
+async def test_next_reconcile_waits_until_an_applied_config_map_is_cached(server: FakeApiServer) -> None:
     """When a reconcile applies a ConfigMap and the ConfigMap informer lags, the next reconcile should wait until the
     ConfigMap is cached, even though ConfigMap events do not trigger this controller.
     """

@@ -46,8 +46,8 @@ async def test_replace_removes_concurrently_added_fields(server):
 
 
 async def test_patches_succeed_on_a_constantly_changing_object(server):
-    """When another client changes the object just before every PATCH request, a status patch without conditions and a
-    patch of the finalizers should both still succeed.
+    """When a reconcile patches a status field and then the finalizers of its object, both patches should succeed even
+    if another client edits the spec just before every PATCH request.
     """
 
     async def change(_exchange, proceed):
@@ -161,8 +161,8 @@ async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what
 @pytest.mark.parametrize("status", [409, 429, 500, 503])
 @pytest.mark.parametrize("seconds", [5, 60])
 async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
-    """When an apply is rejected with a Retry-After header, the next attempt should wait for that delay. Neither an edit
-    of the object nor re-raising the error as RetryError should shorten the wait.
+    """When the API server rejects a reconcile's apply with a Retry-After header, the controller should resend the apply
+    only after that delay, even if a user edits the reconciled object in the meantime.
     """
     server.faults.add(match("patch"), faults.status_answer(status, "Busy", "later", retry_after=seconds))
     failures = []

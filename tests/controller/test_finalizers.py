@@ -33,9 +33,8 @@ async def test_removed_finalizer_is_restored_despite_the_update_filter(server):
 @pytest.mark.parametrize("metadata_only", [False, True])
 @pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
 async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadata_only):
-    """When another client keeps relabelling a terminating object, the controller should still remove its own finalizer
-    and keep the others. The first 409 Conflict should rerun the finalizer's cleanup function, but the second should
-    retry only the removal.
+    """When another client keeps causing conflicts by relabelling a terminating object, the controller should still
+    manage to remove its own finalizer, and should leave other finalizers in place.
     """
     server.create(resource, config_map(namespace="shop", finalizers=[NAME, "example.test/other"]))
     server.delete(resource, "c", namespace="shop")

@@ -56,9 +56,9 @@ async def test_unsynced_namespace_blocks_only_its_own_keys(
 
 @pytest.mark.long
 @pytest.mark.parametrize("why", ["handler", "cluster-scoped", "unnamed", "every namespace"])
-async def test_cache_that_all_reconciles_may_need_blocks_the_election(server: FakeApiServer, why: str) -> None:
-    """When a cache that any reconcile might read cannot sync, for example because it is forbidden in every namespace,
-    the manager should neither reconcile nor become the leader until that cache has synced.
+async def test_manager_does_not_become_leader_until_a_required_cache_syncs(server: FakeApiServer, why: str) -> None:
+    """When a manager's only controller may need a ConfigMap cache for every reconcile, but RBAC keeps that cache from
+    syncing, the manager should neither become the leader nor reconcile until access is granted.
     """
     server.add_resource(TENANTS)
     server.create(TENANTS, {"metadata": {"name": "t"}})
@@ -80,8 +80,8 @@ async def test_cache_that_all_reconciles_may_need_blocks_the_election(server: Fa
 async def test_forbidden_informer_blocks_only_its_own_controller(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When listing ConfigMaps is forbidden, the ConfigMap controller should wait, but the Website controller should
-    run, even though it applies ConfigMaps.
+    """When a manager runs a ConfigMap controller and a custom resource controller, and RBAC forbids listing ConfigMaps,
+    only the ConfigMap controller should be kept from reconciling.
     """
     server.forbid(CONFIG_MAPS, "list")
     others = Calls()
@@ -101,8 +101,8 @@ async def test_forbidden_informer_blocks_only_its_own_controller(
 
 
 async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server: FakeApiServer) -> None:
-    """When a user's function maps a ConfigMap event to reconcile requests by reading a partly synced cache, the
-    controller should still reconcile the objects in the namespace that has synced.
+    """When a cache has synced namespace "a" but not "b", and a function lists that cache to map a ConfigMap event to
+    reconcile requests, the object in "a" should still be reconciled.
     """
     server.forbid(WEBSITES, namespace="b")
     runs = Calls()
@@ -116,9 +116,11 @@ async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server:
 
 
 @pytest.mark.parametrize("end", ["synced", "removed"])
-async def test_reconciles_in_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
-    """When a controller that owns ConfigMaps starts watching another namespace, it should reconcile nothing there until
-    the ConfigMap informer has also synced that namespace, or has stopped watching it.
+async def test_reconciles_in_an_added_namespace_wait_for_the_owned_objects_cache(
+    server: FakeApiServer, end: str
+) -> None:
+    """When a controller that owns ConfigMaps starts watching another namespace, it should reconcile nothing there while
+    the ConfigMap informer is still listing that namespace.
     """
     server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
     runs = Calls()
@@ -140,8 +142,8 @@ async def test_reconciles_in_an_added_namespace_wait_for_both_informers(server: 
 async def test_missing_crd_blocks_reconciles_unless_optional(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, optional: bool
 ) -> None:
-    """When an informer's CRD is missing, no controller should reconcile unless the informer has `optional=True`. Once
-    the CRD is installed, existing objects should be reconciled in either case.
+    """When a manager starts with an informer whose CRD is missing, even a controller for a different resource should
+    wait until the CRD is installed. Marking that informer as optional should let the controller start anyway.
     """
     seen: list[bool] = []
 
@@ -207,9 +209,11 @@ async def test_failed_relist_delays_only_the_reconciles_that_need_it(
 
 
 @pytest.mark.parametrize("offset", [0.5, 1.0, 1.5, 2.0])
-async def test_a_synced_standby_goes_first(server: FakeApiServer, offset: float) -> None:
-    """When the Lease is released, a standby whose caches have all synced should acquire it first. A partly synced
-    standby should acquire it only if no such replica is left.
+async def test_fully_synced_standby_acquires_the_lease_before_a_partly_synced_one(
+    server: FakeApiServer, offset: float
+) -> None:
+    """When two standby replicas compete for a released Lease and only one has synced all its caches, the fully synced
+    replica should win. Once it stops, the other replica should take over.
     """
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 60}})
     server.forbid(WEBSITES, namespace="b")

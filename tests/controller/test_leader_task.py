@@ -100,8 +100,8 @@ async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
 async def test_task_must_be_a_coroutine_function_without_arguments(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When `Manager.task` gets a function that requires an argument, it should raise TypeError. A synchronous function
-    can only be detected by calling it, so the manager should then log that it needs `async def` and not retry it.
+    """When a function that requires an argument is registered as a background task, `Manager.task` should raise
+    TypeError. A synchronous function should be called only once, with a log message that recommends `async def`.
     """
     calls: list[int] = []
     async with managing(server.api_client()) as manager:

@@ -98,7 +98,9 @@ async def test_new_leader_uses_its_cache_if_the_relist_fails(
 
 
 async def test_run_raises_if_the_lease_is_lost(server: FakeApiServer) -> None:
-    """When the Lease cannot be renewed while a reconcile keeps writing, `run` should raise NotLeaderError."""
+    """When a manager loses its leadership in the middle of a reconcile because it cannot renew its Lease, `Manager.run`
+    should raise NotLeaderError.
+    """
     server.create(WEBSITES, website())
     errors: list[BaseException] = []
 
@@ -411,9 +413,9 @@ async def test_each_object_is_reconciled_by_exactly_one_shard(server: FakeApiSer
         assert len(server.objects(CONFIG_MAPS)) == len(keys)
 
 
-async def test_shard_is_rejected_as_a_trigger_or_with_leader_election(server: FakeApiServer) -> None:
-    """When an informer has `shard=` and so caches only a share of the objects, passing it to `owns` or `watches` should
-    raise ValueError. So should creating a controller for it under leader election.
+async def test_sharded_informer_is_rejected_where_objects_would_be_missed(server: FakeApiServer) -> None:
+    """When an informer caches only one shard of the objects, using it for a leader-elected controller or for a
+    controller's secondary watch should raise ValueError. Changes in the other shards would be missed.
     """
     shard = Shard(0, 2)
 
@@ -542,9 +544,8 @@ async def test_start_propagates_its_failure_or_cancellation(server: FakeApiServe
 
 
 async def test_failure_after_a_cancelled_start_is_not_fatal(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a caller cancels `Manager.start` and the startup, which continues in the background, cannot bind its health
-    probe port, `Manager.stop` should raise that error. The `on_fatal` callback, which by default ends the process,
-    should not be called.
+    """When a call to `Manager.start` is cancelled and the startup then fails in the background, the error should be
+    raised by `Manager.stop` instead of ending the process.
     """
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         reasons: list[str] = []
@@ -674,7 +675,9 @@ async def test_cancelled_manager_cancels_reconciles_without_releasing_the_lease(
 
 
 async def test_stop_returns_after_the_manager_is_cancelled_twice(server: FakeApiServer) -> None:
-    """When the manager's task is cancelled twice, `stop` should still return once the reconcile has exited."""
+    """When the task that runs a manager is cancelled twice in the middle of a reconcile, `Manager.stop` should still
+    wait for that reconcile to clean up, and then return.
+    """
     server.create(WEBSITES, website())
     ended: list[str] = []
 
@@ -750,7 +753,9 @@ async def test_lost_lease_aborts_the_write_in_flight(server: FakeApiServer) -> N
 
 
 async def test_a_standby_is_ready(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a replica does not lead, it should be ready all the same, or a rolling update would wait for ever."""
+    """When an operator replica is not the leader, its `/readyz` endpoint should still return 200. Otherwise a rolling
+    update of the operator would never finish.
+    """
     lease = {"holderIdentity": "other", "leaseDurationSeconds": 3600, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": lease})
     async with operating(server, nothing, manager=election(port=unused_tcp_port)) as (manager, _):
@@ -802,10 +807,9 @@ async def test_events_are_flushed_at_shutdown(server: FakeApiServer) -> None:
     assert [event["message"] for event in server.objects(EVENTS)] == ["the last word"]
 
 
-async def test_running_an_unstarted_manager_or_reconciling_decoded_values_raises(server: FakeApiServer) -> None:
-    """When `Manager.run` is called outside `async with`, it should raise an error saying that the manager has not been
-    started. A second mistake, a controller whose informer turns objects into strings with `decode=`, should raise a
-    TypeError that recommends a typed class (`model=`).
+async def test_misusing_the_manager_raises_an_error_that_names_the_mistake(server: FakeApiServer) -> None:
+    """When a `Manager` is misused, it should raise an error that names the mistake. The cases are calling `run` before
+    starting the manager, and giving a controller an informer that caches strings instead of objects.
     """
     server.create(WEBSITES, website())
     async with server.api_client() as api:

@@ -248,10 +248,11 @@ async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: Fa
         await running
 
 
-async def test_error_about_decode_recommends_a_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When an informer's `decode=` function turns objects into strings or dicts, `Manager.controller` should reject
-    that informer with a TypeError that recommends a typed class (`model=`). If such an informer is passed to
-    `Controller.owns`, the same advice should be logged.
+async def test_controller_rejects_an_informer_that_caches_strings_or_dicts(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an informer's `decode` function replaces Kubernetes objects with plain strings or dicts, creating a
+    controller for that informer should raise a TypeError that recommends the supported alternative, a typed class.
     """
 
     def name_of(obj: KubeObject) -> str:
@@ -290,12 +291,11 @@ async def test_invalid_secret_is_logged_without_its_values(
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 @pytest.mark.parametrize("typed", [True, False], ids=["its own model", "that of another informer"])
-async def test_part_of_a_model_is_written_as_it_was_read(
+async def test_typed_spec_is_written_with_its_original_json_keys(
     server: FakeApiServer, library: str, typed: bool, caplog: Any
 ) -> None:
-    """When a reconcile copies a spec, parsed into a dataclass or attrs class, to a status or another object, the
-    written JSON should keep the original keys, such as `podIP`. Durations should be written in Go's format, such as
-    "5m0s".
+    """When a spec has been parsed into a dataclass or attrs class, a reconcile that writes it elsewhere should send the
+    original JSON keys, such as `podIP` for the attribute `pod_ip`.
     """
     waits = (tuple[timedelta, ...], (timedelta(minutes=5),))
     part = make(library, pod_ip=(str, ""), from_=(str, ""), max_waits=waits, node_name=(str | None, None))
@@ -321,8 +321,9 @@ async def test_part_of_a_model_is_written_as_it_was_read(
 
 
 async def test_separate_status_class_is_written_with_camel_case_and_go_durations(server: FakeApiServer) -> None:
-    """When a controller parses objects into one class (`model=`) and writes their status with an unrelated attrs class,
-    `Context.patch_status` should use camelCase keys and Go durations, such as `lastWait: 1h0m0s`.
+    """When a controller that uses typed objects passes an attrs instance to `Context.patch_status`, the status should
+    follow Kubernetes' JSON conventions: `ready_replicas` becomes `readyReplicas`, and a one-hour timedelta becomes
+    "1h0m0s".
     """
 
     @attrs.frozen

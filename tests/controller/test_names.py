@@ -26,9 +26,9 @@ def test_invalid_name_is_rejected_with_a_valid_suggestion(name: str, elects: boo
     Manager(str(caught.value).split("'")[-2], leader_election=True)
 
 
-async def test_operator_name_need_not_be_a_dns_name_unless_it_names_the_lease(server: FakeApiServer) -> None:
-    """When an operator's name is a valid Lease name, `Manager` should accept it. A name such as "my operator" should be
-    accepted too if leader election is off or uses a separately named Lease.
+async def test_free_form_operator_name_is_accepted_if_no_lease_is_named_after_it(server: FakeApiServer) -> None:
+    """When leader election is off or uses a separately named Lease, `Manager` should accept an operator name such as
+    "my operator", which would be invalid as a Lease name.
     """
     for name in VALID:
         Manager(name, leader_election=True)

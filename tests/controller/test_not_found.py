@@ -63,8 +63,8 @@ async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, 
 
 @pytest.mark.parametrize("name", ["system:a", 'a "b"  c', "ä"])
 async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str) -> None:
-    """When a missing object's name needs escaping in the URL or the error message, such as "system:a", `is_gone` should
-    still recognize the 404.
+    """When the API server returns 404 for an object with special characters in its name, such as "system:a", `is_gone`
+    should still conclude from the error that the object does not exist.
     """
     server.add_resource(CLUSTER_ROLES)
     error = await error_of(server, CLUSTER_ROLES.path(None, name), faults.Pass())
@@ -72,9 +72,9 @@ async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str
     assert is_gone(error, name)
 
 
-def test_constructed_404_means_gone_unless_the_resource_is_unserved() -> None:
-    """When code constructs `ApiError(status=404)` without an HTTP response, `is_gone` should report that the object was
-    deleted. It should not do so for a 500, or for a 404 which means that the whole resource type is missing.
+def test_404_error_created_in_code_counts_as_a_deleted_object() -> None:
+    """When code creates a plain `ApiError(status=404)` without any HTTP response, `is_gone` should take that error to
+    mean that the object was deleted.
     """
     assert is_gone(ApiError("x", status=404))
     assert not is_gone(ApiError('pods "a" not found', status=500))

@@ -57,9 +57,8 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
 async def test_reconciles_resume_soon_after_an_outage(
     server: FakeApiServer, replicas: int, outage: int, refusals: int
 ) -> None:
-    """When an API server outage ends, the operator should reconcile within 10 s, even if an informer's first request
-    still fails. A lone replica gets 15 s more: losing leadership in the outage restarts it, so it must wait for its old
-    Lease to expire.
+    """When the API server returns after a long outage, an operator with several replicas should reconcile again within
+    10 s. A single replica may take 25 s, because its old Lease must expire first.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.
@@ -93,11 +92,11 @@ async def test_new_leader_skips_the_backoff_of_its_informers(server: FakeApiServ
     ("status", "retry_after", "outage", "retries"),
     [(503, None, 3, True), (503, 1, 3, True), (503, 100, 3, False), (429, None, 3, False), (403, None, 0, False)],
 )
-async def test_informer_keeps_its_backoff_after_retry_after_or_without_an_outage(
+async def test_informer_retries_early_after_an_outage_unless_told_to_slow_down(
     server: FakeApiServer, status: int, retry_after: int | None, outage: int, retries: bool
 ) -> None:
-    """When a successful Lease renewal shows that an API server outage is over, an informer that is backing off should
-    retry early. The informer should keep waiting if it got a 429 or a long Retry-After, or if renewals never failed.
+    """When a successful Lease renewal shows that an API server outage is over, an informer should cut its backoff
+    short, unless the server has sent it a 429 or a long Retry-After.
     """
     async with deployed(server, 1) as (deployment, _):
         refusal = faults.status_answer(status, "", "no", retry_after=retry_after)

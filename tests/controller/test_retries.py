@@ -26,9 +26,8 @@ def resize(server, size):
 @pytest.mark.parametrize("lag", [0, 2])
 @pytest.mark.parametrize("verb", ["patch", "patch_status"])
 async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
-    """When a user edits the spec just before a failing reconcile sends a no-op patch, the controller should reconcile
-    that edit. The patch's response carries the edit's resourceVersion, so the edit could be mistaken for the
-    controller's own write.
+    """When a user's spec edit shows up in the response to a reconcile's no-op patch, the controller should not mistake
+    the edit for its own write. It should reconcile again, even after a non-retryable error.
     """
     sizes = []
 

@@ -86,8 +86,8 @@ async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
 
 
 async def test_shutdown_succeeds_just_as_the_wait_for_the_caches_times_out(server):
-    """When a controller is shut down at the very moment that its 10 s wait for a write to reach the cache times out,
-    the shutdown should raise no error.
+    """When a controller is waiting for one of its writes to appear in the cache, shutting it down just as that wait
+    times out should raise no error.
     """
     loop = asyncio.get_running_loop()
     has_shut_down = asyncio.Event()

@@ -59,10 +59,9 @@ async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer,
     assert passes == [0, 10, 20]
 
 
-async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: FakeApiServer) -> None:
-    """When a singleton (a reconcile loop that is tied to no object) watches objects with a `changed=` filter on their
-    spec, it should ignore status updates. It should still run when an object's spec is edited, or the object becomes
-    invalid or is deleted.
+async def test_watch_filtered_on_the_spec_ignores_only_status_updates(server: FakeApiServer) -> None:
+    """When a reconcile loop registered with `Manager.singleton` watches objects only for spec changes, it should ignore
+    status updates. It should still run if an object's spec changes, or the object becomes invalid or is deleted.
     """
     server.create(WEBSITES, website())
     passes = Passes()

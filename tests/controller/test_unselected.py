@@ -126,8 +126,8 @@ async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServ
 
 
 async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
-    """When a controller selects one node's Running pods but also finalizes non-matching objects (`unselected=True`), it
-    should finalize a deleted pod on that node that is not Running. Pods on other nodes should still be left alone.
+    """When a controller selects pods by node and phase, the finalizer option `unselected=True` should extend its
+    cleanup to deleted pods in other phases, but never to pods on other nodes.
     """
     server.add_resource(PODS)
     for node in ("here", "there"):
@@ -144,8 +144,8 @@ async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiS
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(server: FakeApiServer, seed: int) -> None:
-    """When a controller also finalizes objects outside its label selector (`unselected=True`), it should finalize every
-    deleted object and no other, despite random label changes, expired watches and failed requests.
+    """When objects randomly enter and leave a controller's label selector on an unreliable API server, a finalizer
+    configured to ignore the selector should run for every deleted object and for no other.
     """
     rng, calls, deleted = random.Random(seed), Calls(), set()
     for name in "uvwxyz":
@@ -171,10 +171,9 @@ async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(ser
     assert len(server.objects(WEBSITES)) == 6 - len(deleted)
 
 
-async def test_object_that_was_never_valid_is_finalized_after_it_is_unselected(server: FakeApiServer) -> None:
-    """When an invalid object stops matching the label selector and is then deleted, a controller that also finalizes
-    non-matching objects (`unselected=True`) should finalize it. The object was never valid, so the `on_deleted`
-    callback should not be called.
+async def test_invalid_object_is_finalized_after_it_leaves_the_label_selector(server: FakeApiServer) -> None:
+    """When a finalizer is configured to also clean up objects that have left the controller's label selector, it should
+    do so even for an object that never passed the informer's validation.
     """
     server.create(WEBSITES, named("a/w", labels={"ours": "yes"}, finalizers=[FINALIZER]) | {"spec": {"timeout": "1"}})
     finalized = Calls()

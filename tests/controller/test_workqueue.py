@@ -176,7 +176,7 @@ async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
     assert now() == start + 39 * 0.25
 
 
-async def test_early_failure_keeps_the_scheduled_retry() -> None:
+async def test_failed_extra_attempt_during_backoff_does_not_postpone_the_retry() -> None:
     """When a key that is waiting for a retry is added to the `WorkQueue` again, it should be processed at once. If that
     extra attempt fails, the failure count and the time of the retry should stay unchanged.
     """
@@ -196,10 +196,9 @@ async def test_early_failure_keeps_the_scheduled_retry() -> None:
     assert queue.done(item, ERROR) == 8
 
 
-async def test_key_added_during_a_failure_is_due_at_once() -> None:
-    """When a `WorkQueue` key is added again while it is being processed, and the processing fails, the key should be
-    due again at once. If this early attempt fails too, the backoff should not grow, because only scheduled retries
-    increase it.
+async def test_key_added_again_while_being_processed_is_retried_without_backoff() -> None:
+    """When a key is added to the `WorkQueue` again while a worker is processing it, and that worker fails, the queue
+    should hand out the key again immediately, without backoff.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
@@ -305,8 +304,8 @@ async def test_every_fifth_key_is_the_oldest() -> None:
 
 
 async def test_raising_the_priority_of_a_key_keeps_its_arrival_time() -> None:
-    """When the oldest key in a `WorkQueue` is added again with a higher priority, it should still count as the oldest.
-    To prevent starvation, every fifth `get` returns the oldest key regardless of priority.
+    """When the priority of the oldest key in a `WorkQueue` is raised, the queue's starvation protection should still
+    treat that key as the oldest, and serve it ahead of some higher-priority keys.
     """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("old", priority=-100)
@@ -360,7 +359,7 @@ async def test_done_rejects_a_result_of_the_wrong_type(result: Any) -> None:
     assert queue.done(item, ERROR) is not None
 
 
-async def test_a_healthy_key_takes_no_memory() -> None:
+async def test_queue_keeps_no_reference_to_a_successfully_processed_key() -> None:
     """When a key is finally processed successfully after delays, failures and priority changes, the `WorkQueue` should
     keep no reference to it.
     """
@@ -497,7 +496,9 @@ async def test_delay_must_be_finite_but_may_be_negative(after: float) -> None:
     [{"initial": 0}, {"initial": -1}, {"initial": 2, "maximum": 1}, {"maximum": math.inf}, {"jitter": -0.1}, {"initial": math.nan}],
 )  # fmt: skip
 def test_invalid_backoff_is_rejected(wrong: dict[str, float]) -> None:
-    """When a `Backoff` has invalid settings, it should raise ValueError."""
+    """When a retry backoff is configured with invalid settings, such as a negative initial delay or a maximum below the
+    initial delay, the `Backoff` constructor should raise ValueError.
+    """
     with pytest.raises(ValueError, match="Backoff"):
         Backoff(**wrong)
 

@@ -17,13 +17,16 @@ CHANGES: list[Change[KubeObject]] = [
 
 
 @pytest.mark.parametrize("change", CHANGES[:3], ids=lambda change: type(change).__name__)
-def test_gc_does_not_track_changes_of_kube_objects(change: Change[KubeObject]):
-    """When an Added, Updated or Removed event holds only KubeObjects, Python's garbage collector should not track it."""
+def test_python_gc_skips_informer_events_that_carry_raw_objects(change: Change[KubeObject]):
+    """When an informer event carries only immutable, undecoded Kubernetes objects (`KubeObject`), Python's cyclic
+    garbage collector should not track the event. It cannot be part of a reference cycle, so scanning it would waste
+    time.
+    """
     assert not gc.is_tracked(change)
 
 
 def test_python_gc_tracks_an_event_that_holds_a_users_object():
-    """When user code stores an informer's `Added` event on the object that the event carries, Python's garbage
+    """When an informer's `Added` event and an instance of a user's class refer to each other, Python's garbage
     collector should track the event. Otherwise that reference cycle would leak.
     """
 

@@ -96,7 +96,7 @@ ERRORS = [
 def test_errors_survive_copy_and_pickle(
     error: errors.InformerError, copied: Callable[[errors.InformerError], errors.InformerError]
 ) -> None:
-    """When an error is copied or pickled, it should keep its type, message and attributes."""
+    """When one of the library's exceptions is copied or pickled, it should keep its type, message and attributes."""
     other = copied(error)
     assert type(other) is type(error)
     assert str(other) == str(error)

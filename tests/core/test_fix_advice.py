@@ -31,10 +31,11 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
         (checks.duration("spec.a", allow=["Never"]), {"a": "1"}, "Never", "Never"),
     ],
 )
-def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
-    """When an object has an invalid duration or enum field, the repair advice shown to people should be a short
-    `kubectl patch` without a shell pipeline. That command should send the same value as the longer one generated for
-    scripts.
+def test_invalid_duration_or_enum_gets_a_simple_kubectl_patch(
+    shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object
+) -> None:
+    """When an object has an invalid duration or enum value, the library should suggest fixing it with a simple `kubectl
+    patch` command that needs no shell pipeline.
     """
     invalid = entry(*problems(check, spec))
     (shown,) = fix_commands.advice(invalid).commands
@@ -59,9 +60,11 @@ def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec:
         (CheckOption.of("required", "spec.a").check, {}, "spec.a"),
     ],
 )
-def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
-    """When an invalid field takes a value that must be escaped or checked in the shell, such as an arbitrary string,
-    the repair advice shown to people should be `kubectl edit`. Scripts should still get a `kubectl patch`.
+def test_kubectl_edit_is_suggested_if_a_patch_command_would_be_complicated(
+    check: checks.Check, spec: Any, field: str
+) -> None:
+    """When fixing an invalid field with `kubectl patch` would take a complicated shell command, for example to escape
+    an arbitrary string, the library should tell the user to run `kubectl edit` instead.
     """
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
@@ -84,8 +87,8 @@ def test_status_is_edited_through_the_subresource() -> None:
 def test_unpatchable_error_gets_an_explanation_instead_of_kubectl_edit(
     path: tuple[str, ...], reason: str, key: str
 ) -> None:
-    """When a validator declares that no command can repair an object's only error, the library should not suggest
-    `kubectl edit` either, and should give the validator's reason instead.
+    """When an object's only validation error is marked as not fixable by a command, the library should explain why,
+    instead of suggesting a kubectl command as it usually does.
     """
     invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
@@ -93,8 +96,8 @@ def test_unpatchable_error_gets_an_explanation_instead_of_kubectl_edit(
 
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
 def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: str, sent: object) -> None:
-    """When the library generates a `kubectl patch` to add a missing field of unknown type, the command should send user
-    input such as `3` or `["http"]` as JSON, and `http` as a string.
+    """When the library suggests a `kubectl patch` that fills a missing field of unknown type from the shell variable
+    `$VALUE`, the command should send `3` or `["http"]` as JSON, and `http` as a string.
     """
     (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
     assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
@@ -102,8 +105,8 @@ def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: st
 
 @pytest.mark.long
 def test_array_repair_accepts_only_a_single_json_value(shell: Shell) -> None:
-    """When the library generates a `kubectl patch` to repair an array field, the patch should be valid JSON only if the
-    user supplies exactly one JSON value. Input such as `1,"b":2` must not add a second field.
+    """When the library suggests a `kubectl patch` that sets an array field from the shell variable `$VALUE`, a
+    malformed value such as `1,"b":2` should make the patch unparsable instead of injecting a second field.
     """
     chance = random.Random(1)
     pieces = [*'[]{},:"\\ \n', "0", "1", "-", ".5", "e3", '"a"', '"b":', "true", "null", "[1]", '{"a":[]}', "#", "x"]
@@ -147,8 +150,8 @@ def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
     "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
 )
 def test_label_or_annotation_is_sent_as_a_string(shell: Shell, path: str) -> None:
-    """When the library generates a `kubectl patch` to add a missing label or annotation, the command should send even
-    `4711` or `true` as a string. Input that is already quoted should not be quoted again.
+    """When the library suggests a `kubectl patch` that fills a missing label or annotation from the shell variable
+    `$VALUE`, the command should send even `4711` or `true` as a string.
     """
     for typed in ["4711", "true", "null", '{"a": "b"}']:
         assert stored_for(shell, path, typed) == typed

@@ -85,7 +85,9 @@ def test_command_addresses_the_object_as_kubectl_does(resource, key, start):
 
 
 def test_one_command_for_the_spec_and_one_for_the_status():
-    """When both the spec and the status are invalid, `fix_commands()` should return one kubectl patch for each."""
+    """When an object has invalid fields in both its spec and its status, the library should suggest two `kubectl patch`
+    commands to fix them: one for the spec and one with `--subresource=status`.
+    """
     status = Problem(("status", "lastSeen"), "0", "no string", "time")
     first, second = entry(status, DRAIN, Problem(("spec", "size"), '""', "empty", QUANTITY)).fix_commands()
     assert payload(first) == {"spec": {"nodeDrainTimeout": "$VALUE2", "size": "$VALUE3"}}
@@ -161,8 +163,8 @@ NO_TEXT = [
 @pytest.mark.parametrize("expected", NO_TEXT)
 @pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: object):
-    """When the library generates a `kubectl patch` to repair a field that must be a number, object or list, the command
-    should insert the user's value without quotes.
+    """When the library suggests a `kubectl patch` that sets a number, object or list field from the shell variable
+    `$VALUE`, the patch should contain that value without quotes.
     """
     (command,) = entry(Problem(path, '"3"', "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], json.dumps(value)))
@@ -177,9 +179,8 @@ def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: o
 )  # fmt: skip
 @pytest.mark.parametrize("path", [("spec", "size"), ("spec", "list", 0)], ids=["merge", "json"])
 def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
-    """When the library generates a `kubectl patch` to repair a string field, the command should put the user's value in
-    quotes. If the field allows other types too, as IntOrString does, input that is already JSON should be inserted
-    unchanged.
+    """When the library suggests a `kubectl patch` that sets a string field from the shell variable `$VALUE`, the patch
+    should contain that value as a quoted JSON string.
     """
     (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
@@ -207,7 +208,9 @@ def test_patch_tests_the_exact_digits_of_a_number():
 
 
 def test_in_one_json_patch_all_tests_come_before_all_changes():
-    """When a suggested JSON patch repairs several fields, all `test` operations should precede the first `replace`."""
+    """When the library suggests a `kubectl patch --type=json` command to fix several invalid fields of an object, all
+    `test` operations in the patch should come before the first `replace`.
+    """
     (command,) = entry(DRAIN, Problem(("spec", "groups", 0), "0", "no")).fix_commands()
     assert [(op["op"], op["path"]) for op in payload(command)] == [
         ("test", "/spec/nodeDrainTimeout"),
@@ -261,7 +264,7 @@ def test_problems_without_a_path_are_counted_but_not_patched():
     assert fix_commands.gap(entry(DRAIN)) == ""
 
 
-def test_a_sensitive_object_is_guarded_by_its_version():
+def test_patch_for_a_secret_tests_the_resource_version_not_the_old_value():
     """When the library generates a JSON patch to repair an invalid Secret, the patch should test the resourceVersion
     instead of the old value, so that the value is not revealed.
     """
@@ -380,8 +383,8 @@ def test_hostile_strings_cannot_escape_shell_quoting(shell: Shell, text: str):
     )
 )
 def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: list[tuple[list[str | int], str, str]]):
-    """When a suggested kubectl command is pasted into a shell without setting a variable such as `$VALUE`, it should
-    name the variable and not run kubectl.
+    """When the library suggests a command that sets an invalid field to `$VALUE`, and a user pastes it without setting
+    that variable, the shell should report the missing variable and patch nothing.
     """
     made = [Problem(("spec", *path), json.dumps(value), "no", expected) for path, value, expected in problems]
     for command in entry(*made).fix_commands():
@@ -452,9 +455,8 @@ def at(tree: object, path: FieldPath) -> object:
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
 def test_expected_types_determine_quoting(expected: str, types, sent: object):
-    """When the library generates a `kubectl patch` to repair a field, it should decide whether to quote the user's
-    value from the validation error's list of allowed JSON types. The error's free-text description should have no
-    effect.
+    """When the library suggests a `kubectl patch` for an invalid field, the field's allowed JSON types should decide
+    whether a new value is sent as `3` or `"3"`, however the error message is worded.
     """
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
@@ -462,8 +464,8 @@ def test_expected_types_determine_quoting(expected: str, types, sent: object):
 
 
 def test_repair_command_omits_an_unpatchable_field_and_says_why():
-    """When an object has two invalid fields and a validator declares one of them unpatchable, the library should
-    suggest a `kubectl patch` for only the other, and give the validator's reason.
+    """When an object fails validation on two fields and only one can be fixed by a patch, the library should suggest a
+    `kubectl patch` for that field and explain why the other has none.
     """
     bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
     assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]

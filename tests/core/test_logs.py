@@ -72,8 +72,8 @@ async def test_messages_name_the_server_if_there_are_several(caplog: pytest.LogC
 
 @pytest.mark.parametrize("arguments", [(), ("x",)])
 async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixture, arguments: tuple[str, ...]) -> None:
-    """When the API server's URL has credentials and a percent sign, the log prefix should omit the credentials and keep
-    the percent sign.
+    """When the library starts a log message with the API server's URL, it should leave out any username and password. A
+    `%20` in the URL should not be mistaken for a logging placeholder.
     """
     async with open_client("kubernetes_asyncio", "http://me:s3cret@127.0.0.1:1/a%20b/") as api:
         with logs.working_for("other"), logs.working_for(server_of(api)):
@@ -99,19 +99,19 @@ class TwoLines:
 
 
 @pytest.mark.parametrize("call", [("a\nb",), ("a\n%s", "b"), ("%r", TwoLines()), ("%(text)s", {"text": "a\nb"})])
-def test_newline_from_a_format_string_repr_or_named_argument_is_escaped(
+def test_newline_in_a_log_message_is_escaped_wherever_it_comes_from(
     caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]
 ) -> None:
-    """When a line break comes from a log call's format string, a `%r` or a named argument, the whole formatted message
-    should be escaped.
+    """When a log message contains a newline, whether from the format string or an argument, the library's logger should
+    replace it with a backslash and an "n", so that the message stays on one line.
     """
     logging.getLogger("informer.api").error(*call)
     assert caplog.messages == ["a\\nb"]
 
 
 async def test_multiline_reconcile_error_keeps_the_log_template(caplog: pytest.LogCaptureFixture) -> None:
-    """When a reconcile raises an error with a two-line message, the log record should keep its usual format string and
-    have the line break escaped in the argument.
+    """When a reconcile raises an error with a two-line message, the controller should log it with the newline escaped
+    in `LogRecord.args`. `LogRecord.msg` should remain the unformatted template, so that alerts can match it.
     """
 
     async def give_up(_obj: object, _context: object) -> None:

@@ -197,7 +197,9 @@ def test_executor_jobs_use_daemon_threads():
 
 
 def test_close_aborts_open_sockets():
-    """When a connection is still open, for example during a TLS shutdown, `LoopThread.close` should close its socket."""
+    """When the background thread that runs asyncio code for synchronous callers is shut down, any socket still open on
+    its event loop should be closed.
+    """
     ours, theirs = socket.socketpair()
     with theirs, started() as thread:
         thread.run(lambda _: asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=ours))

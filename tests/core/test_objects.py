@@ -117,7 +117,9 @@ def test_repr_shows_no_content() -> None:
 
 
 def test_gc_does_not_track_objects() -> None:
-    """When a KubeObject is created or its metadata is read, Python's garbage collector should not track the object."""
+    """When a pod is stored as immutable JSON bytes (`KubeObject`), Python's cyclic garbage collector should not track
+    it, even after its metadata is read. Otherwise a large cache would slow down garbage collection.
+    """
     obj = KubeObject.parse(compact(POD))
     assert not gc.is_tracked(obj)
     assert obj.metadata.labels
@@ -126,7 +128,9 @@ def test_gc_does_not_track_objects() -> None:
 
 @pytest.mark.parametrize(("namespace", "name", "key"), [("n", "a", "n/a"), ("", "a", "a")])
 def test_key_has_the_client_go_format(namespace: str, name: str, key: str) -> None:
-    """When a key is built, it should be `namespace/name`, or only the name without a namespace, as in client-go."""
+    """When `make_key` builds an object's cache key, it should return `namespace/name` for a namespaced object and just
+    `name` for a cluster-scoped one, as client-go does.
+    """
     assert make_key(namespace, name) == key
 
 

@@ -188,7 +188,7 @@ def test_to_dict_names_the_key_of_an_unparsable_object(raw):
         entry(raw=raw).to_dict()
 
 
-def test_to_dict_after_the_bytes_were_dropped_says_so():
+def test_reading_discarded_json_raises_an_error_that_names_the_memory_limit():
     """When an invalid object's JSON was discarded to stay within a memory limit, `QuarantinedObject.to_dict` should
     raise a ContentNotKeptError that names the object and the `max_bytes` limit.
     """
@@ -213,8 +213,8 @@ def test_annotations_are_kept_only_in_the_raw_json():
 
 
 def test_discarding_an_invalid_objects_json_also_frees_it_in_copies():
-    """When the record of an invalid object is copied with `attrs.evolve`, and the original's JSON is then discarded to
-    save memory, the copy should lose the JSON too.
+    """When a `QuarantinedObject`, which holds an object that failed validation, discards that object's JSON to save
+    memory, copies made earlier with `attrs.evolve` should lose the JSON too.
     """
     bad = entry()
     later = evolve(bad, times_seen=2)
@@ -223,8 +223,10 @@ def test_discarding_an_invalid_objects_json_also_frees_it_in_copies():
         later.to_dict()
 
 
-def test_repr_has_neither_bytes_nor_values():
-    """When a QuarantinedObject is printed, it should show the resource and the name, but no field values."""
+def test_repr_of_an_invalid_object_shows_no_field_values():
+    """When an object has failed validation and is kept as a `QuarantinedObject`, its `repr` should show the resource
+    and the name, but no field values.
+    """
     bad = entry(
         Problem(("spec", "a"), '"planted"', "planted"),
         raw=b'{"metadata":{"name":"pool-a","deletionTimestamp":"x"},"spec":"planted"}',
@@ -254,9 +256,9 @@ def test_message_for_a_terminating_invalid_object_lists_its_finalizers(finalizer
     assert evolve(entry(), metadata=metadata).termination == words
 
 
-def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
-    """When a Secret fails validation, the library's record of it should contain none of the Secret's values. The record
-    should still name the invalid fields, and keep the labels and finalizers.
+def test_values_of_an_invalid_secret_are_neither_kept_nor_shown():
+    """When a Secret fails validation, the library should report which fields are invalid, without keeping the Secret's
+    values or showing them in any message.
     """
     planted = "cGxhbnRlZA"
     raw = json.dumps(
@@ -321,8 +323,8 @@ def test_unpickling_keeps_expected_types_and_defaults_it_for_old_pickles():
 
 @pytest.mark.parametrize("types", ["string", ("int",), (str,)])
 def test_unknown_expected_types_are_rejected(types):
-    """When `Problem` gets `expected_types` that are not a tuple of JSON type names, such as `("int",)`, it should raise
-    a ValueError that lists the valid names.
+    """When code describes a validation error with `expected_types` that are not a tuple of JSON type names, for example
+    "int" instead of "integer", it should get a ValueError listing the valid names.
     """
     with pytest.raises(ValueError, match="'string', 'integer'"):
         Problem(("spec",), "0", "no", expected_types=types)

@@ -181,7 +181,9 @@ def test_namespace_must_be_an_rfc_1123_label(namespace: str) -> None:
 
 
 def test_cluster_scoped_resource_rejects_a_namespace() -> None:
-    """When a cluster-scoped resource is given a namespace, it should raise ValueError."""
+    """When `Resource.path` is asked for a namespaced URL path of a cluster-scoped resource such as nodes, it should
+    raise ValueError.
+    """
     with pytest.raises(ValueError, match=r"nodes\.v1 is cluster-scoped, so it takes no namespace; omit 'team-a'"):
         Resource.parse("nodes.v1").path("team-a")
 

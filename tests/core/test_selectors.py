@@ -113,8 +113,8 @@ def test_invalid_label_selector_is_rejected(text: str):
 def test_label_selector_matches_only_if_every_requirement_holds(
     wanted: dict[str, str], labels: dict[str, str], there: bool
 ):
-    """When a label selector is written as `a=x,b=y` or as `a in (x),b in (y)`, it should match exactly the objects that
-    have all those labels. With `!=` or `notin`, it should match those that have none.
+    """When a label selector has several comma-separated requirements using `=`, `!=`, `in` or `notin`, it should match
+    exactly the objects whose labels satisfy every requirement.
     """
     labels = labels | wanted if there else labels
     expected = wanted.items() <= labels.items()

@@ -35,8 +35,8 @@ async def test_tasks_begin_later_and_in_order() -> None:
 
 
 async def test_custom_task_factory_sees_each_task() -> None:
-    """When the event loop has a custom task factory, `create_task` should use it. A task that is cancelled immediately
-    should neither run nor cause a warning.
+    """When an application installs a custom asyncio task factory, as tracers and error trackers do, the library should
+    create its own tasks through that factory.
     """
     loop, log, made = asyncio.get_running_loop(), list[str](), list[Any]()
     inner = loop.get_task_factory() or (lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options))

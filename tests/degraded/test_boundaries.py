@@ -39,9 +39,9 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
     assert repr(quarantine) == f"<Quarantine of {WIDGETS}: 1 objects>"
 
 
-async def test_all_objects_invalid_is_reported_without_knowing_which_check_failed():
-    """When both objects of a resource fail validation, the resulting error should say "all 2 objects", even if nothing
-    has recorded which validator rejected them.
+async def test_error_says_that_all_objects_of_a_resource_are_invalid():
+    """When a resource has only two objects and both fail validation, the library should report an error for the whole
+    resource that says "all 2 objects".
     """
     quarantine = Quarantine()
     quarantine.claim(WIDGETS)
@@ -52,8 +52,8 @@ async def test_all_objects_invalid_is_reported_without_knowing_which_check_faile
 
 
 async def test_quarantine_recognizes_only_the_same_version_of_an_object():
-    """When an invalid object is received again, `Quarantine.known_bad` should return its existing entry, or None if the
-    object's resource version has changed.
+    """When an object has been quarantined as invalid, the library should recognize that same version as already
+    rejected, but not a version with a new resourceVersion.
     """
     quarantine = (await listed(bad("a"))).quarantine
     assert quarantine.known_bad(bad("a")) is quarantine["team-a/a"]
@@ -92,8 +92,8 @@ async def test_warning_counts_malformed_keys_beyond_the_first_hundred(keys, endi
 
 
 async def test_log_rate_limit_expires_after_exactly_one_interval(caplog):
-    """When logging about invalid objects is limited to once per 300 s, and an object becomes invalid and recovers again
-    after exactly 300 s, that second failure and recovery should be logged too.
+    """When an object fails validation twice, exactly 300 s apart, a log rate limit of once per 300 s should let both
+    failures through, along with the recovery after each.
     """
     quarantine = (await listed(bad("a"))).quarantine
     log = QuarantineLog(quarantine, logging.getLogger("informer.degraded"), 300, lines=1)
@@ -196,9 +196,9 @@ def test_exactly_one_hundred_problems_are_kept_without_a_remainder():
 @pytest.mark.parametrize(
     ("arguments", "example"), [({"checks": [3]}, "checks.duration"), ({"decode": 3}, "KubeObject.to_dict")]
 )
-def test_error_about_a_non_function_gives_an_example_for_its_argument(arguments, example):
-    """When `DegradedListerWatcher` is given a non-function, as in `checks=[3]` or `decode=3`, it should raise a
-    TypeError that shows an example of a valid value.
+def test_non_callable_check_or_decoder_raises_type_error_with_an_example(arguments, example):
+    """When a user passes a number in place of a validation or decoding function, as in `decode=3`, the library should
+    raise a TypeError that shows an example of a suitable function.
     """
     with pytest.raises(TypeError, match=example):
         DegradedListerWatcher(Scripted(), **arguments)

@@ -83,8 +83,8 @@ async def test_object_with_malformed_json_is_quarantined(spec):
 
 
 async def test_page_keeps_its_version_and_continue_token():
-    """When a LIST page passes through the validating ListerWatcher, the page should keep its resourceVersion and
-    continue token. It should also still report how many items could not be identified.
+    """When the library validates the objects in one page of a LIST, the page should keep its metadata, including its
+    resourceVersion and continue token.
     """
     page = await degraded(Page([widget("a")], "77", "more", 3)).list(FIRST)
     assert (page.resource_version, page.continue_token, page.unidentifiable) == ("77", "more", 3)
@@ -110,9 +110,9 @@ async def test_list_returns_decoded_objects_and_marks_decode_failures_invalid():
     assert "AttributeError" in source.quarantine["team-a/b"].summary
 
 
-async def test_one_entry_names_every_invalid_field():
-    """When three validators each reject a different field of one object, the recorded errors should name exactly those
-    three fields, even if the object also cannot be decoded.
+async def test_every_invalid_field_of_an_object_is_reported():
+    """When three validation functions each reject a different field of one object, the library should report all three
+    fields, not just the first.
     """
 
     def decode(obj: KubeObject) -> None:
@@ -141,9 +141,8 @@ async def test_one_entry_names_every_invalid_field():
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
 async def test_exception_quarantines_only_that_object(role, error):
-    """When a user's validation or decoding function raises an exception for one listed object, only that object should
-    be quarantined as invalid. The exception names no field, so the library should offer no command to repair the
-    object.
+    """When a user's validation or decoding function raises an exception for one object in a LIST, only that object
+    should be quarantined as invalid. The other objects should be returned as usual.
     """
 
     def judge(obj: KubeObject) -> list[Problem]:
@@ -163,8 +162,8 @@ async def test_exception_quarantines_only_that_object(role, error):
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
 async def test_error_unrelated_to_the_object_propagates(role, error):
-    """When a validation check or the `decode` function raises an error that is not the object's fault, such as
-    MemoryError, `DegradedListerWatcher` should re-raise it and quarantine nothing.
+    """When a user's validation or decoding function raises an error such as MemoryError or KeyboardInterrupt, the
+    library should re-raise the error instead of marking the object as invalid.
     """
 
     def judge(obj: KubeObject) -> list[Problem]:
@@ -243,8 +242,10 @@ def test_nested_wrappers_are_rejected():
         DegradedListerWatcher(degraded(), checks=[])
 
 
-def test_a_quarantine_belongs_to_one_wrapper():
-    """When a `Quarantine` is passed to a second `DegradedListerWatcher`, the constructor should raise ValueError."""
+def test_two_lister_watchers_cannot_share_a_store_of_invalid_objects():
+    """When two ListerWatchers are given the same store for their invalid objects (a `Quarantine`), constructing the
+    second ListerWatcher should raise ValueError.
+    """
     quarantine = Quarantine()
     assert degraded(quarantine=quarantine).quarantine is quarantine
     with pytest.raises(ValueError, match="is already used by"):
@@ -324,8 +325,8 @@ async def test_watch_validates_each_event_separately():
 
 
 async def test_edits_of_an_invalid_object_cause_no_request():
-    """When sixty watch events change only an annotation of an invalid object, the validating ListerWatcher should keep
-    watching without relisting, and notify subscribers of the invalid object only once.
+    """When a watch delivers sixty updates of an object that keeps failing validation, the library should handle them
+    all without relisting or restarting the watch.
     """
     source = degraded(events=[bad("x", str(i), annotations={"n": str(i)}) for i in range(60)])
     changes = record_transitions(source.quarantine)
@@ -358,8 +359,8 @@ async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after)
 
 
 async def test_deleted_event_is_passed_on_and_the_invalid_object_is_forgotten():
-    """When a DELETED event arrives for an invalid object, the validating ListerWatcher should pass the event on
-    unchanged and stop tracking the object as invalid.
+    """When an object fails validation and is later deleted, the library should deliver the DELETED watch event
+    unchanged and stop reporting the object as invalid.
     """
     gone = bad("x", "3").object
     source = degraded(events=[bad("x", "2"), Deleted("team-a/x", "u-x", "3", gone)])
@@ -421,9 +422,9 @@ async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
     assert changes == [("added", "x"), ("deleted", "x"), *end]
 
 
-async def test_object_marked_invalid_by_the_inner_lister_watcher_is_tracked():
-    """When a validating ListerWatcher receives an object that the underlying ListerWatcher has already marked as
-    invalid, it should track that object like any other invalid object until a valid version arrives.
+async def test_object_rejected_by_a_wrapped_lister_watcher_is_reported_as_invalid():
+    """When one ListerWatcher wraps another and the inner one marks an object as invalid, the outer one should also
+    report that object as invalid until a valid version arrives.
     """
     below = DegradedListerWatcher(Scripted([bad("x")]), checks=[DURATION])
     (withheld,) = (await below.list(FIRST)).items
@@ -453,9 +454,9 @@ def pages(*parts: object) -> list[Page]:
     return [Page(part, "100", f"t{i}" if i < len(parts) else "") for i, part in enumerate(parts, 1)]
 
 
-async def test_only_the_last_page_completes_a_list():
-    """When a quarantined object is missing from a paginated relist, the object should stay in the quarantine until the
-    last page has arrived.
+async def test_invalid_object_counts_as_deleted_only_after_the_last_page():
+    """When an object failed validation earlier and is missing from a paginated relist, the library should conclude that
+    the object was deleted only after the last page arrives.
     """
     source = degraded([bad("k"), bad("m"), bad("z")], *pages([bad("k")], [widget("a")], [bad("m")]))
     await source.list(FIRST)
@@ -465,8 +466,8 @@ async def test_only_the_last_page_completes_a_list():
 
 
 async def test_first_page_alone_does_not_mark_invalid_objects_as_deleted():
-    """When a caller fetches only the first page of a LIST with `limit=1`, known invalid objects that are missing from
-    that page should not be treated as deleted.
+    """When two objects failed validation earlier and a later LIST stops after its first page, the library should keep
+    reporting both as invalid, even if that page does not contain them.
     """
     source = degraded([bad("k"), bad("m")], Page([widget("a")], "100", "more"), Page([bad("m")], "100", "more"))
     await source.list(FIRST)
@@ -495,9 +496,9 @@ async def test_failed_relist_does_not_mark_invalid_objects_as_deleted():
     assert {key[-1] for key in source.quarantine} == {"z", "m"}
 
 
-async def test_retried_page_still_completes_the_list():
-    """When the last page of a relist fails and is retried successfully, quarantined objects that were on none of the
-    pages should still be removed from the quarantine.
+async def test_relist_with_a_retried_page_still_detects_a_deleted_invalid_object():
+    """When an object fails validation and is later deleted, the next relist should detect the deletion, even if the
+    request for its last page has to be retried.
     """
     first, second = pages([bad("k")], [bad("m")])
     source = degraded([bad("k"), bad("m"), bad("z")], first, OSError("reset"), second)
@@ -510,8 +511,8 @@ async def test_retried_page_still_completes_the_list():
 
 
 async def test_unknown_continue_token_does_not_mark_invalid_objects_as_deleted():
-    """When the validating ListerWatcher finishes a LIST from a continue token that it has never seen, it should not
-    treat any known invalid object as deleted. The object may have been on an earlier page.
+    """When a caller resumes a LIST with a continue token obtained elsewhere, the library should not assume that an
+    invalid object missing from the response was deleted. The object may be on an earlier page.
     """
     source = degraded([bad("k")], [widget("a")])
     await source.list(FIRST)
@@ -520,8 +521,8 @@ async def test_unknown_continue_token_does_not_mark_invalid_objects_as_deleted()
 
 
 async def test_overlapping_lists_detect_deleted_invalid_objects_independently():
-    """When two paginated LISTs overlap in time, the validating ListerWatcher should use only each LIST's own pages to
-    decide which known invalid objects have been deleted.
+    """When some objects have failed validation and two paginated relists then overlap, each relist should use only its
+    own pages to decide which of those objects were deleted.
     """
     answers = [Page([bad("k")], "1", "A1"), Page([bad("m")], "1", "B1"), Page([bad("m")], "1", ""), Page([], "2", "")]
     source = degraded([bad("k"), bad("m"), bad("z")], *answers, [])
@@ -536,9 +537,9 @@ async def test_overlapping_lists_detect_deleted_invalid_objects_independently():
     assert not source.quarantine
 
 
-async def test_older_list_keeps_an_entry_from_a_newer_watch():
-    """When a watch delivers a new invalid object while an older paginated LIST is in progress, the object should stay
-    quarantined even though that LIST does not contain it.
+async def test_invalid_object_created_during_a_list_is_not_treated_as_deleted():
+    """When a watch delivers a new invalid object in the middle of a paginated LIST, the library should not treat the
+    object as deleted just because that older LIST lacks it.
     """
     source = degraded(*pages([], []), events=[bad("new", "101")])
     await source.list(FIRST)
@@ -547,9 +548,9 @@ async def test_older_list_keeps_an_entry_from_a_newer_watch():
     assert set(source.quarantine) == {"team-a/new"}
 
 
-async def test_remembered_lists_are_bounded():
-    """When 100 paginated LISTs are abandoned after their first page, the validating ListerWatcher should remember the
-    progress of only 16, so that it does not leak memory.
+async def test_abandoned_paginated_lists_do_not_leak_memory():
+    """When 100 paginated LISTs are abandoned after their first page, the library should keep pagination state for only
+    16 of them, so that it does not leak memory.
     """
     source = degraded(*(Page([bad("k")], "1", f"t{i}") for i in range(100)))
     for _ in range(100):
@@ -588,8 +589,8 @@ async def test_unfinished_streaming_list_clears_nothing():
 
 
 async def test_stray_initial_events_end_bookmark_does_not_count_as_an_empty_list():
-    """When an ordinary watch receives a stray initial-events-end bookmark, known invalid objects should not be treated
-    as deleted, as they would be after an empty streaming list.
+    """When a watch without `sendInitialEvents` receives an initial-events-end bookmark, the library should not mistake
+    that for an empty streaming list and forget which objects have failed validation.
     """
     source = degraded([bad("k")], events=[Bookmark("7", initial_events_end=True)])
     await source.list(FIRST)
@@ -607,9 +608,9 @@ async def test_stray_initial_events_end_bookmark_does_not_count_as_an_empty_list
         ApiError("decode failed", status=500),
     ],
 )
-async def test_server_error_quarantines_nothing(error):
-    """When a LIST or WATCH request fails with a server or network error, the validating ListerWatcher should raise the
-    error without retrying, and mark no object as invalid.
+async def test_failed_request_raises_and_marks_no_object_as_invalid(error):
+    """When a LIST or WATCH request fails with an API or network error, the error should reach the caller, and no object
+    should be marked as invalid.
     """
     source = degraded(error, events=[error])
     with pytest.raises(type(error)):
@@ -621,8 +622,8 @@ async def test_server_error_quarantines_nothing(error):
 
 
 async def test_too_many_invalid_objects_fail_a_list_but_not_a_watch():
-    """When a LIST contains more invalid objects than the configured limit, fetching its last page should raise
-    TooManyBadObjectsError. A watch that exceeds the limit should only record that error and continue.
+    """When more objects fail validation than the user has configured as tolerable, a LIST should raise
+    TooManyBadObjectsError, but a watch should keep running.
     """
     quarantine = Quarantine(max_entries=1)
     source = degraded(
@@ -656,8 +657,8 @@ async def test_too_many_invalid_objects_fail_a_streaming_list():
 
 
 async def test_slow_page_yields_to_the_event_loop(monkeypatch):
-    """When the objects in a LIST response are slow to decode, the validating ListerWatcher should regularly yield to
-    the event loop so that other tasks can run.
+    """When the objects in a LIST response are slow to decode, the library should regularly yield to the event loop so
+    that other tasks can run.
     """
     turns = 0
 
@@ -684,9 +685,9 @@ async def test_slow_page_yields_to_the_event_loop(monkeypatch):
     assert turns - before >= 20
 
 
-async def test_leaving_the_watch_leaves_nothing_behind():
-    """When the caller exits the `async with` block of `DegradedListerWatcher.watch`, the event iterator should end, and
-    no background task should remain.
+async def test_closing_a_watch_ends_its_iterator_and_its_background_task():
+    """When a caller opens a watch with `async with` and then exits the block, the event iterator should end and no
+    background task should remain.
     """
 
     async def endless():
@@ -706,8 +707,8 @@ async def test_leaving_the_watch_leaves_nothing_behind():
 
 
 async def test_cancelled_watch_leaves_no_task():
-    """When a task is cancelled while it waits for a watch event from the validating ListerWatcher, it should raise
-    CancelledError and leave no background task running.
+    """When an asyncio task is cancelled while waiting for a watch event, the cancellation should propagate and the
+    watch should leave no background task running.
     """
 
     async def silent():
@@ -724,7 +725,9 @@ async def test_cancelled_watch_leaves_no_task():
 
 
 async def test_error_in_the_watch_block_propagates():
-    """When the body of the watch's `async with` block raises an error, it should propagate unchanged."""
+    """When a caller opens a watch with `async with` and raises an exception inside the block, the exception should
+    propagate unchanged.
+    """
     with pytest.raises(ApiError, match="410"):
         async with degraded(events=[]).watch(WatchOptions(resource_version="1")):
             raise ApiError("gone", status=410)

@@ -101,8 +101,8 @@ async def test_entries_can_be_cleared_during_iteration():
 
 
 async def test_seeing_an_invalid_object_again_advances_last_seen_not_first_seen():
-    """When an invalid object is received again, the library's record of it should keep the `first_seen` time and
-    advance `last_seen`. The default clock should use UTC.
+    """When the same invalid object is received a second time, the library should report a later `last_seen` time for
+    it, but the same `first_seen` time.
     """
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
@@ -135,8 +135,8 @@ async def test_failing_subscriber_does_not_affect_the_others(caplog):
 
 
 async def test_subscriber_can_unsubscribe_in_its_callback():
-    """When a callback unsubscribes itself while it is being notified of an invalid object, it should not be called for
-    the next invalid object.
+    """When a callback is subscribed to notifications about invalid objects and unsubscribes while handling the first
+    notification, it should not be called again.
     """
     quarantine = claimed()
     heard: list[object] = []
@@ -182,8 +182,8 @@ def _kept(entry: object) -> bool:
 
 
 async def test_object_larger_than_max_bytes_keeps_no_json():
-    """When a single invalid object exceeds the memory limit for invalid objects (`max_bytes`), the library should
-    record it without its JSON. With nothing to compare against, a second copy should not be assumed to be unchanged.
+    """When an invalid object is larger than the memory allowed for storing invalid objects (`max_bytes`), the library
+    should record that the object is invalid without keeping its JSON.
     """
     quarantine = claimed(max_bytes=10)
     entry = quarantine.record(bad("a"), [PROBLEM])
@@ -222,7 +222,7 @@ async def test_first_log_line_has_the_object_field_and_fix(caplog):
     )  # fmt: skip
 
 
-async def test_logger_name_is_a_parameter(caplog):
+async def test_invalid_objects_are_logged_to_the_configured_logger(caplog):
     """When a `Quarantine` is created with `logger="mine"`, it should log invalid objects to the logger of that name."""
     await open_watch(Quarantine(logger="mine"), 1, [bad("b")])
     assert [record.name for record in caplog.records] == ["mine"]
@@ -260,9 +260,9 @@ def _times(caplog: pytest.LogCaptureFixture) -> list[float]:
     return times
 
 
-async def test_reminders_are_independent_of_watch_restarts(caplog):
-    """When every watch ends after 30 s, the reminder that an object is still invalid should be logged once every five
-    minutes, not once per watch.
+async def test_watch_restarts_do_not_change_how_often_invalid_objects_are_logged(caplog):
+    """When objects stay invalid while their watch restarts every 30 s, the library should log each object about once
+    every five minutes, not on every restart.
     """
     items = [bad(f"w{n}", value="1d") for n in range(20)]
     rounds = [[]] * 200
@@ -355,9 +355,9 @@ async def test_no_reminder_is_logged_during_an_outage(caplog):
     assert events(caplog) == ["first", "recovered"]
 
 
-async def test_overdue_reminder_is_logged_when_the_next_watch_opens(caplog):
-    """When an object was logged as invalid and no watch is open for the next hour, the library should log one reminder
-    about the object once a watch opens.
+async def test_invalid_object_is_logged_again_when_a_watch_opens_an_hour_later(caplog):
+    """When a LIST finds an invalid object and the watch starts only an hour later, the library should log the object
+    exactly twice: at the LIST, and as a reminder when the watch starts.
     """
     source = DegradedListerWatcher(Scripted([bad("b")]), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
@@ -472,10 +472,9 @@ async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at
     assert events(caplog) == [*at_once, *later]
 
 
-async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
-    """When an object goes from invalid to valid twice in quick succession, its second "recovered" log line should be
-    logged within five minutes. Log rate limiting may delay that line but must not drop it, even if no invalid object
-    remains.
+async def test_log_rate_limit_does_not_drop_a_second_recovery(caplog):
+    """When an object fails validation and is repaired, twice in quick succession, the library should log both repairs.
+    Log rate limiting may delay the second message by five minutes, but must not drop it.
     """
     after: list[str] = []
 
@@ -499,8 +498,8 @@ async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
     ids=["bad", "good", "gone"],
 )
 async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then, logged):
-    """When log rate limiting delays the message that an invalid object is valid again, the first LIST after that delay
-    should log it, even without an open watch. The message should precede any newer message about that object.
+    """When log rate limiting holds back the message that an invalid object was repaired, the library should still log
+    that message during a later relist, even with no watch running.
     """
     source = DegradedListerWatcher(Scripted(*[[BAD], [GOOD]] * 2, then), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(4):
@@ -512,7 +511,7 @@ async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then,
 
 
 async def test_flapping_object_logs_one_pair_of_lines_per_interval(caplog):
-    """When an object flips between valid and invalid twice a second, `Quarantine` should log only two lines every five
+    """When an object flips between valid and invalid twice a second, the library should log only two lines every five
     minutes: that the object recovered, and that it is invalid again.
     """
 
@@ -561,8 +560,8 @@ async def test_log_lines_are_short_single_and_printable(caplog):
 
 
 async def test_log_suggests_no_patch_if_the_invalid_field_is_unknown(caplog):
-    """When the `decode` function rejects an object without saying which field is wrong, the log line should explain why
-    it suggests no `kubectl patch` command.
+    """When a user's decoding function rejects an object without naming the invalid field, the library should log that
+    it cannot suggest a fix. Normally it logs a `kubectl patch` command to repair the field.
     """
     source = DegradedListerWatcher(Scripted([widget("b")]), decode=lambda obj: obj["spec"]["missing"])
     await source.list(ListOptions())
@@ -585,8 +584,8 @@ async def test_failed_list_still_logs_its_invalid_objects(caplog):
 
 
 def test_resource_without_kind_is_named_by_its_plural(caplog):
-    """When an invalid object's `Resource` was declared without a kind, the log line should use the resource's name,
-    such as "widgets.v1.example.test", in place of the kind.
+    """When the library logs an invalid object and knows only its group, version and resource, it should write a name
+    such as "widgets.v1.example.test" in place of the kind.
     """
 
     async def main() -> None:

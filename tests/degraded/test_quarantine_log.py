@@ -146,8 +146,8 @@ def test_all_objects_are_logged_equally_often():
 
 
 def test_summary_is_logged_only_while_too_many_objects_are_invalid():
-    """When three objects are invalid and logging is rate-limited to two lines per interval, `QuarantineLog` should log
-    a summary in each interval. The summaries should stop once only two objects are invalid.
+    """When too many objects are invalid to log each one within the rate limit, the library should periodically log a
+    summary of them. The summaries should stop once few enough objects are invalid.
     """
     rig = Rig(lines=2)
     rig.add("a")

@@ -62,8 +62,10 @@ async def test_rejected_continue_token_restarts_the_scan(error):
 
 
 @pytest.mark.parametrize("error", [ApiError("no", status=403), OSError("reset")])
-async def test_server_error_is_raised(error):
-    """When its LIST fails with 403 or a connection error, `scan` should raise that error."""
+async def test_scan_raises_the_error_of_a_failed_list(error):
+    """When `scan` lists a resource to find invalid objects and gets a 403 or a connection error, it should raise that
+    error.
+    """
     with pytest.raises(type(error)):
         await scan(Scripted(error), checks=CHECKS)
 
@@ -91,9 +93,9 @@ async def test_scan_raises_if_the_unpaginated_list_also_gets_410():
         await scan(Scripted(EXPIRED, EXPIRED, EXPIRED), checks=CHECKS)
 
 
-async def test_degraded_source_is_rejected():
-    """When `scan` is given a `DegradedListerWatcher`, which already validates objects itself, it should raise
-    TypeError.
+async def test_scan_rejects_a_lister_watcher_that_already_validates_objects():
+    """When `scan` is asked to validate objects from a ListerWatcher that does its own validation, it should raise
+    TypeError, because every object would be checked twice.
     """
     with pytest.raises(TypeError, match="pass all checks to a single one"):
         await scan(DegradedListerWatcher(Scripted([]), checks=CHECKS), checks=CHECKS)

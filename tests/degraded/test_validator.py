@@ -38,9 +38,9 @@ def paths(*judges: object, **options: object) -> list[str]:
     return [problem.path_text for problem in Validator(judges, options.get("decode"))(BAD)[1]]
 
 
-def test_field_rejected_by_both_a_check_and_decode_is_reported_once():
-    """When a check rejects one field, and the `decode` function rejects that field and another, `Validator` should
-    report both fields, each once.
+def test_field_that_fails_both_validation_and_decoding_is_reported_once():
+    """When a user supplies a validation function and a decoding function, and both reject the same field of an object,
+    the library should report that field only once.
     """
     assert paths(checks.duration("spec.drainTimeout"), decode=decode) == ["spec.drainTimeout", "spec.size"]
     assert paths(checks.duration("spec.drainTimeout"), checks.quantity("spec.size"), decode=decode) == [
@@ -66,7 +66,9 @@ def test_same_problem_twice_is_named_once():
 
 
 def test_valid_object_is_returned_uncopied_without_decode():
-    """When `Validator` has no `decode` function and an object is valid, it should return the object itself, not a copy."""
+    """When an object passes validation and the user has not asked to decode it into another type, the library should
+    return the original object, not a copy.
+    """
     good = KubeObject.parse(b'{"metadata":{"name":"a"}}')
     value, problems = Validator([checks.duration("spec.drainTimeout")], None)(good)
     assert value is good
@@ -156,8 +158,8 @@ def test_likely_bug_is_reported_with_file_and_line(
     ids=["a field", "no field", "compiled code"],
 )
 def test_validation_error_has_no_source_location(function: Callable[[KubeObject], object]) -> None:
-    """When the user's `decode` function raises an ordinary validation error, or is a builtin such as `int`, the
-    reported error should not include "raised at file:line". That location is only for likely bugs in the user's code.
+    """When a user's function for decoding objects rejects one with an ordinary validation error, the reported message
+    should not include "raised at file:line". That hint is reserved for likely bugs in the user's code.
     """
     problems = Validator([], function)(BAD)[1]
     assert problems
@@ -198,8 +200,10 @@ def test_very_many_problems_are_counted():
     assert problems[-1].reason == "and 900 more problems"
 
 
-def test_malformed_json_is_reported_as_a_problem():
-    """When an object contains NaN, `Validator` should report that the object is not valid JSON."""
+def test_object_containing_nan_is_reported_as_invalid_json():
+    """When the library validates an object whose JSON contains a bare NaN, it should report that the object is not
+    valid JSON.
+    """
     raw = KubeObject(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":NaN}}', "a")
     (problem,) = Validator([checks.duration("spec.drainTimeout")], None)(raw)[1]
     assert "not readable as JSON" in problem.reason

@@ -103,9 +103,9 @@ def errors_in(text: str) -> list[Clues]:
 
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
-def test_every_log_format_gives_the_same_clues(text: str, clues: Clues) -> None:
-    """When the same decode error is logged as plain text, klog, logfmt or JSON, the log parser should extract the same
-    Kubernetes kind, field path and invalid value.
+def test_decode_error_is_parsed_the_same_in_every_log_format(text: str, clues: Clues) -> None:
+    """When a controller logs the same decode error as plain text, klog, logfmt or JSON, parsing each log should give
+    the same Kubernetes kind, field path and invalid value.
     """
     assert {name: errors_in(form(text)) for name, form in FORMS.items()} == {name: [clues] for name in FORMS}
 
@@ -137,8 +137,8 @@ def test_wrapped_or_truncated_line_gives_no_wrong_clues(text: str, clues: Clues)
 
 
 def test_repeated_errors_are_reported_once() -> None:
-    """When a log repeats two decode errors among unrelated lines, sometimes truncated, the log parser should return
-    each error once, and not attribute it to a Kubernetes kind from a neighbouring line.
+    """When a controller's log repeats two decode errors many times among unrelated lines, parsing that log should
+    return each error only once.
     """
     first, second = LIST + 'time: invalid duration "soon"', "unable to parse quantity's suffix"
     lines = ["failed to list *v1.Pod: forbidden", first[:-3], first, 'Warning: unknown field "spec.a"', "a line"]
@@ -162,8 +162,8 @@ def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) 
 
 
 def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
-    """When two decode errors differ only in an invalid value that looks like a log timestamp, such as `00:10:00.0` and
-    `00:20:00.0`, the log parser should return both errors.
+    """When a controller's log has "invalid duration" errors for `00:10:00.0` and `00:20:00.0`, parsing that log should
+    return two errors. They must not be mistaken for one error logged at two different times.
     """
     values = ["00:10:00.0", "00:20:00.0"]
     log = "".join(f'time: invalid duration "{value}"\n' for value in values)

@@ -117,9 +117,9 @@ def plain(line: str) -> str:
     return line.replace("\x1b[96m", "").replace("\x1b[36m", "").replace("\x1b[0m", "")
 
 
-def test_prefixes_wrapping_and_adjacent_lines_do_not_change_the_clues() -> None:
-    """When a decode error gets a log prefix, is wrapped, and is surrounded by lines about another Kubernetes kind, the
-    log parser should extract the same information as from the error alone.
+def test_decode_error_is_parsed_the_same_in_a_noisy_line_wrapped_log() -> None:
+    """When a user pastes a controller's decode error with log prefixes, terminal line wrapping and unrelated lines
+    around it, parsing that text should give the same result as parsing the error alone.
     """
     changed = [log for error, log in logs(random.Random(1)) if meaning(log) != meaning(error)]
     assert not changed, f"{len(changed)} of {EXAMPLES}, such as:\n{min(changed, key=len)}"
@@ -143,9 +143,9 @@ def test_each_error_is_attributed_to_the_kind_on_its_own_line(prefix: str, width
     assert [clues.kind for clues in errors_in(log)] == ["HelmRepository", "Shop", ""]
 
 
-def test_kind_before_the_decode_error_wins() -> None:
-    """When one log line joins errors about several Kubernetes kinds, the log parser should attribute the decode error
-    to the kind named just before it, as in `failed to list *v1.Shop: <error>`.
+def test_decode_error_is_attributed_to_the_kind_named_just_before_it() -> None:
+    """When a line of a controller's log names several Kubernetes kinds and contains one decode error, the library
+    should attribute that error to the kind named just before it.
     """
     (clues,) = errors_in(f"[{NEIGHBOURS[1]}, failed to list *v1.Shop: {WEEK}, {NEIGHBOURS[0]}]")
     assert clues.kind == "Shop"

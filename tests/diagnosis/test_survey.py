@@ -41,9 +41,8 @@ def values(tree: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:
 @pytest.mark.long
 @pytest.mark.parametrize("form", ["struct field Part.items.{trail}", "struct field Part.{last}", "value"])
 async def test_wrongly_typed_field_is_found_without_false_positives(form: str) -> None:
-    """When `diagnose` searches a cluster for the cause of a Go unmarshal error, it should find the field with the wrong
-    JSON type and report no other field as invalid. If the error lacks the full field path, "possible cause" counts as
-    found.
+    """When `diagnose` searches a cluster for the cause of a Go unmarshal error, its findings should include the field
+    that has the wrong JSON type. No other field should be declared invalid.
     """
     chance = random.Random(form)
     async with FakeApiServer([WORKLOADS]) as server, server.api_client() as api:

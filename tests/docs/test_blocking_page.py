@@ -115,8 +115,8 @@ def test_watch_loop_reports_a_missed_deletion(server):
 
 @pytest.mark.long
 def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
-    """When watch events arrive late, `set_leader` from docs/blocking.md should still read its own patch from the cache,
-    and `end_election` should return only once the deleted ConfigMap has left the cache.
+    """When the examples in docs/blocking.md patch and then delete a ConfigMap, they should wait until the informer's
+    cache shows each change, even if watch events arrive late.
     """
     official = pytest.importorskip("kubernetes")
     names = program("blocking", "end_election")

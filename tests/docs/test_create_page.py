@@ -17,8 +17,8 @@ from tests.docs.pages import program
 
 
 async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> None:
-    """When workers are added, finish or exceed the desired count, the controller in docs/howto/create.md should restore
-    the desired number of pods, even if a response is lost.
+    """When a pod fails or the desired pod count is lowered, the example controller in docs/howto/create.md should
+    converge on the desired count. A lost response to a pod creation should not cause a duplicate pod.
     """
     add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
     async with FakeApiServer([WEBSITES, PODS, EVENTS]) as server:
@@ -43,7 +43,7 @@ async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> Non
     assert "keeps repeating" not in caplog.text
 
 
-async def test_pruning_raises_404_if_the_crd_was_deleted() -> None:
+async def test_resource_for_and_delete_raise_404_if_the_crd_was_deleted() -> None:
     """When a CRD has been deleted, `context.resource_for` and `context.delete` should both raise a 404 for its kind,
     which docs/howto/create.md tells readers to catch.
     """

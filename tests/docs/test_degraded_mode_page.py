@@ -75,9 +75,9 @@ async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptu
     assert [f"WARNING {message}\n" for message in caplog.messages] == [blocks(PAGE, "text")[2]]
 
 
-async def test_informer_recovers_once_the_denylist_is_short_enough() -> None:
-    """When a denylist in a ConfigMap marks two objects as invalid and an informer tolerates only one (`max_bad=1`), the
-    informer should report "failing". It should recover once one entry is removed.
+async def test_informer_recovers_once_few_enough_objects_are_marked_invalid() -> None:
+    """When an informer tolerates only one invalid object and a user marks two as invalid, the informer should report
+    "failing" until one is unmarked. The user marks objects through a ConfigMap, as in docs/degraded-mode.md.
     """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:

@@ -80,8 +80,8 @@ def test_documented_log_limit_matches_the_code() -> None:
 
 @pytest.mark.real_time
 async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell) -> None:
-    """When the command in docs/on-call.md for confirming a fix is run, it should exit with 1 if the duration is still
-    invalid (`1d`), and with 0 if it is valid (`24h`).
+    """When an object has a field with the invalid duration `1d`, the `kube-informer scan` command in docs/on-call.md
+    should exit with 1. After the field is corrected to `24h`, the command should exit with 0.
     """
     (command,) = [block for block in blocks("on-call", "sh") if "--field-selector" in block]
     names = {"RESOURCE": "nodepools", "NS": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}

@@ -25,8 +25,8 @@ def started(seconds_ago):
 
 
 def test_readme_example_throttles_only_the_blocked_node():
-    """When a PDB blocks evictions on one of two nodes, the README's example eviction loop should skip only that node
-    for about 30 s. Each call should request a requeue for the end of those 30 s.
+    """When a PDB blocks evictions on one of two nodes, the README's example eviction loop should skip that node for
+    about 30 s and keep evicting on the other.
     """
     names, attempts, now = program(README, "one_pass"), [], 0.0
     names["throttle"] = EvictionThrottle(clock=lambda: now)
@@ -42,9 +42,9 @@ def test_readme_example_throttles_only_the_blocked_node():
     assert names["one_pass"](["free"], evict) == Requeue.DONE
 
 
-def test_pass_requeues_for_the_nearest_deadline():
-    """When one node's drain will time out in 10 s, `one_pass` from docs/throttle.md should ask to be requeued within 10
-    s. Another node's exception or expired drain should not stop it from handling the remaining nodes.
+def test_example_eviction_loop_requeues_for_the_nearest_deadline():
+    """When several nodes are draining and one drain will time out in 10 s, the example eviction loop in
+    docs/throttle.md should ask to be requeued within those 10 s.
     """
     attempts = []
 

@@ -47,8 +47,8 @@ def test_unready_pod_is_chosen_if_its_pdb_has_enough_healthy_pods(world) -> None
 
 
 def test_periodic_eviction_attempts_alternate_between_blocked_pods(world) -> None:
-    """When a PDB keeps blocking two pods, the PDB cache should permit one eviction attempt every 30 s, alternating
-    between the pods. These attempts reveal whether the cached PDB is stale.
+    """When a cached PDB keeps blocking the eviction of two pods, one of them should still be picked for an attempt
+    every 30 s, in case the cache is stale. The pods should take turns.
     """
     for expected in (FIRST, SECOND, FIRST):
         world.clock.advance(30)
@@ -56,9 +56,9 @@ def test_periodic_eviction_attempts_alternate_between_blocked_pods(world) -> Non
         respond(world, expected, BLOCKED)
 
 
-def test_periodic_attempt_is_reserved_for_the_next_pod_for_five_seconds(world) -> None:
-    """When a PDB blocks two pods and only the first has been tried, the PDB cache should reserve the next periodic
-    eviction attempt for the second. If that attempt goes unused for five seconds, the first pod may be retried.
+def test_retry_waits_five_seconds_for_an_untried_pod_to_go_first(world) -> None:
+    """When a PDB blocks two pods and the first pod's eviction is due for a retry, that retry should wait up to five
+    seconds so that the untried pod can go first.
     """
     respond(world, FIRST, BLOCKED)
     world.block("n2", SECOND)
@@ -71,8 +71,8 @@ def test_periodic_attempt_is_reserved_for_the_next_pod_for_five_seconds(world) -
 
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
 def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expected) -> None:
-    """When a PDB's `disruptionsAllowed` drops from 1 to 0, the PDB cache should schedule an eviction attempt 30 s
-    later, in case its copy goes stale. An update that leaves the value at 0 should not restart that timer.
+    """When a PDB's `disruptionsAllowed` drops to 0, the next eviction attempt should be due 30 s later. A PDB update
+    that leaves the value at 0 should not postpone that attempt.
     """
     world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
@@ -83,8 +83,8 @@ def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expecte
 
 @pytest.mark.parametrize(("refusal", "expected"), [(BLOCKED, [SECOND]), (TIMED_OUT, [FIRST, SECOND])])
 def test_each_pod_is_tried_once_under_a_permanently_blocking_pdb(world, refusal, expected) -> None:
-    """When a PDB requires all of its pods to stay available, the PDB cache should still permit one eviction attempt per
-    pod, because a webhook may react by migrating the pod. A request that times out does not count.
+    """When a PDB can never allow a disruption, each of its pods should still be picked for eviction until the server
+    has rejected it once. A webhook may react to the request by migrating the pod.
     """
     world.index.set(needs_all_pods())
     respond(world, FIRST, refusal)
@@ -92,10 +92,9 @@ def test_each_pod_is_tried_once_under_a_permanently_blocking_pdb(world, refusal,
 
 
 @pytest.mark.parametrize(("healthy", "woken"), [(2, []), (1, ["n1"])])
-def test_node_is_enqueued_if_a_permanently_blocking_pdb_loses_a_pod(world, healthy, woken) -> None:
-    """When a PDB permanently blocks a node's drain and its `currentHealthy` drops, the PDB cache should enqueue that
-    node without shortening its eviction retry delay. The blocked pod may have completed, which only a reconcile can
-    find out.
+def test_node_is_enqueued_if_a_pdb_that_needs_all_its_pods_loses_one(world, healthy, woken) -> None:
+    """When a PDB that needs all its pods blocks a node's drain and its `currentHealthy` drops, the node should be
+    queued for a reconcile. The blocked pod may have completed.
     """
     world.index.set(needs_all_pods())
     world.block("n1")
@@ -114,9 +113,8 @@ def test_node_is_enqueued_if_a_permanently_blocking_pdb_loses_a_pod(world, healt
     ],
 )
 def test_eviction_is_retried_sooner_once_a_blocked_pod_completes(world, rejected, waiting, current, retry_in) -> None:
-    """When a PDB blocked a running pod that has since completed, `BudgetIndex.release_finished` should let evictions on
-    its node resume after 1 s instead of 30 s. Nothing should change if the pod still runs, was never blocked, or
-    completed before its rejection.
+    """When a PDB has blocked a pod's eviction and the pod then completes, the retry delay should drop from 30 s to 1 s.
+    PDBs do not protect completed pods.
     """
     respond(world, rejected, BLOCKED)
     world.block("n1", waiting)
@@ -129,8 +127,8 @@ def test_eviction_is_retried_sooner_once_a_blocked_pod_completes(world, rejected
     [(0, FIRST, None, ["n2"]), (1, FIRST, 0, []), (0, FINISHED, 0, []), (1, FINISHED, 1, [])],
 )
 def test_an_accepted_eviction_corrects_the_cached_status(world, allowed, evicted, headroom, woken) -> None:
-    """When a running pod's eviction is accepted, the PDB cache should decrement its copy of `disruptionsAllowed`. If
-    that copy was already 0, it was stale, so another node that waits for the same PDB should be enqueued.
+    """When a running pod's eviction is accepted, the cached `disruptionsAllowed` of its PDB should be decremented, or
+    discarded as stale if it was already 0.
     """
     world.index.set(budget(allowed=allowed))
     world.block("n2", SECOND)

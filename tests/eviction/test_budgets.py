@@ -225,9 +225,9 @@ def test_stale_blocking_status_is_unknown() -> None:
     assert world.index.verdict(pod()) == "blocked"
 
 
-def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
-    """When the informer quarantines a PDB (keeps it out of the cache as invalid), `BudgetIndex.verdict` should return
-    "unknown" for pods in that namespace. Fixing or deleting the PDB should restore the normal result.
+def test_invalid_pdb_makes_evictions_in_its_namespace_unpredictable(world: IndexHarness) -> None:
+    """When a namespace has an invalid PDB, asking `BudgetIndex` whether a pod there can be evicted should return
+    "unknown" until that PDB is fixed or deleted.
     """
 
     class Entry:
@@ -249,9 +249,9 @@ def test_pdb_without_a_namespace_is_rejected(world: IndexHarness) -> None:
         world.index.set({"metadata": {"name": "web"}})
 
 
-def test_pdb_lookup_returns_none_for_an_evictable_unready_pod(world) -> None:
-    """When a PDB has enough healthy pods, `BudgetIndex.budget_of` should return its namespace and name for a ready pod,
-    but None for an unready pod. Kubernetes lets the unready pod be evicted regardless of `disruptionsAllowed`.
+def test_pdb_with_enough_healthy_pods_does_not_restrict_an_unready_pod(world) -> None:
+    """When a pod is unready and its PDB has enough healthy pods, `BudgetIndex.budget_of` should report that no PDB
+    restricts the pod's eviction. Kubernetes ignores `disruptionsAllowed` for such a pod.
     """
     world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
     assert world.index.budget_of(pod()) == ("default", "web")
@@ -259,8 +259,10 @@ def test_pdb_lookup_returns_none_for_an_evictable_unready_pod(world) -> None:
     assert [world.index.headroom(("default", name)) for name in ("web", "absent")] == [2, None]
 
 
-def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
-    """When `BudgetIndex.drop` is given an object without a name, such as `{}`, it should keep its cached PDBs."""
+def test_delete_event_without_a_name_removes_no_cached_pdb(world) -> None:
+    """When the handler for deleted PDBs receives an object without a name, such as `{}`, no cached PDB should be
+    removed.
+    """
     world.index.set(budget())
     world.index.drop({})
     assert world.index.verdict(pod()) == "blocked"
@@ -270,8 +272,8 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 
 
 def test_node_is_enqueued_once_its_pdb_allows_a_disruption(world: IndexHarness) -> None:
-    """When a PDB has blocked a node's drain and its `disruptionsAllowed` rises to 1, the PDB cache should enqueue that
-    node and allow the eviction to be retried at once.
+    """When a PDB has blocked a node's drain and its `disruptionsAllowed` rises to 1, the node should be queued for a
+    reconcile, with no further wait before the eviction is retried.
     """
     world.index.set(budget())
     world.block("n1")
@@ -315,8 +317,8 @@ def test_each_allowed_disruption_enqueues_the_longest_waiting_node(world: IndexH
 
 
 def test_unrelated_pdbs_trigger_no_eviction_retry(world: IndexHarness) -> None:
-    """When one PDB blocks a pod's eviction and a PDB for other labels or another namespace allows disruptions, the PDB
-    cache should not trigger a retry of that eviction.
+    """When one PDB blocks a pod's eviction, disruptions allowed by a PDB for other labels or another namespace should
+    not trigger a retry of that eviction.
     """
     world.index.set(budget())
     world.block("n1")
@@ -370,8 +372,8 @@ def test_eviction_is_retried_once_the_pdb_stops_selecting_the_pod(world: IndexHa
 
 
 def test_eviction_rejected_before_its_pdb_is_cached_is_still_retried(world: IndexHarness) -> None:
-    """When a PDB blocks an eviction before the watch has delivered that PDB, the PDB cache should still trigger a retry
-    once the PDB allows a disruption.
+    """When an eviction is blocked by a PDB that is not cached yet, the pod's node should still be queued for a
+    reconcile once that PDB allows a disruption.
     """
     world.block("n1")
     world.index.set(budget())
@@ -380,9 +382,9 @@ def test_eviction_rejected_before_its_pdb_is_cached_is_still_retried(world: Inde
     assert world.take_woken() == ["n1"]
 
 
-def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
-    """When an eviction is blocked and the pod's labels are unknown, the PDB cache should trigger a retry once any PDB
-    in the pod's namespace allows a disruption.
+def test_pod_with_unknown_labels_waits_for_any_pdb_in_its_namespace(world: IndexHarness) -> None:
+    """When an eviction is blocked and the caller gave only the pod's name, namespace and UID, any PDB in that namespace
+    should trigger a retry by allowing a disruption. Without labels, selectors cannot be matched.
     """
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
@@ -391,8 +393,8 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: Index
 
 
 def test_pdb_that_unblocks_during_an_eviction_triggers_an_early_retry(world: IndexHarness) -> None:
-    """When a watch event shows that a PDB allows a disruption just before an eviction's 429 arrives, the PDB cache
-    should trigger a retry after 1 s instead of 30 s.
+    """When a PDB starts to allow a disruption while an eviction's 429 response is still in transit, the retry should be
+    due after 1 s instead of the usual 30 s.
     """
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
@@ -424,8 +426,8 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
     ],
 )
 def test_pdb_that_stops_covering_a_pod_mid_eviction_triggers_a_retry(world, before, method, changed, is_woken) -> None:
-    """When a PDB is deleted or gets a new selector just before an eviction's rejection arrives, the PDB cache should
-    trigger one early retry, provided that the change unblocks the pod.
+    """When deleting a PDB or changing its selector unblocks a pod while its eviction's rejection is still in transit,
+    the retry should be due after just 1 s.
     """
     for one in before:
         world.index.set(one)
@@ -440,9 +442,9 @@ def test_pdb_that_stops_covering_a_pod_mid_eviction_triggers_a_retry(world, befo
     assert world.take_woken() == []
 
 
-def test_stale_cached_pdb_triggers_no_early_retry(world: IndexHarness) -> None:
-    """When the API server rejects an eviction although the cached PDB allowed it all along, the PDB cache should not
-    trigger an early retry. Otherwise a stale cache would cause a retry every second.
+def test_stale_cached_pdb_triggers_no_immediate_reconcile(world: IndexHarness) -> None:
+    """When the API server rejects an eviction that the cached PDB allowed all along, the pod's node should not be
+    queued for an immediate reconcile. Otherwise a stale cache would cause a hot loop.
     """
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -454,8 +456,8 @@ def test_stale_cached_pdb_triggers_no_early_retry(world: IndexHarness) -> None:
 
 
 def test_one_allowed_disruption_enqueues_only_one_node(world: IndexHarness) -> None:
-    """When a PDB starts to allow one disruption just before evictions of pods on three nodes return 429, the PDB cache
-    should enqueue only one of those nodes for a retry.
+    """When a PDB blocks evictions on three nodes and then allows one disruption, only one node should be queued for a
+    reconcile. Here, the PDB update arrives before the three 429 responses.
     """
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
@@ -470,8 +472,8 @@ def test_one_allowed_disruption_enqueues_only_one_node(world: IndexHarness) -> N
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
 def test_disruption_is_not_wasted_on_a_node_that_stopped_waiting(world: IndexHarness, ended: str) -> None:
-    """When a PDB that blocked two nodes' drains allows one disruption, the PDB cache should enqueue the second node if
-    the first has stopped waiting, for example after a successful retry.
+    """When a PDB that blocked two nodes' drains allows one disruption, the node that is still blocked should be queued
+    for a reconcile, rather than one whose retry has already succeeded, for example.
     """
     world.index.set(budget())
     world.block("n1")
@@ -487,9 +489,9 @@ def test_disruption_is_not_wasted_on_a_node_that_stopped_waiting(world: IndexHar
     assert world.take_woken() == ["n2"]
 
 
-def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
-    """When a PDB blocks two nodes' drains and `EvictionThrottle.prune` discards the first node's retry state, the PDB
-    cache should enqueue the second node once one disruption is allowed.
+def test_disruption_is_not_wasted_on_a_node_that_is_no_longer_tracked(world: IndexHarness) -> None:
+    """When a PDB blocks two nodes' drains and the operator stops tracking the first, only the second should be queued
+    for a reconcile once the PDB allows one disruption.
     """
     world.index.set(budget())
     world.block("n1")
@@ -499,9 +501,9 @@ def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
     assert world.take_woken() == ["n2"]
 
 
-def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
-    """When an unchanging PDB blocks evictions on 500 successive nodes that are never retried, the PDB cache should drop
-    its old records of those nodes instead of growing.
+def test_blocked_nodes_that_are_never_retried_leak_no_memory(world: IndexHarness) -> None:
+    """When a PDB blocks evictions on 500 nodes one after another and none is ever retried, the in-memory list of nodes
+    waiting for that PDB should not keep growing.
     """
     world.index.set(budget())
     for number in range(500):
@@ -511,9 +513,9 @@ def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
     assert len(world.index._budget_keys) <= 2
 
 
-def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> None:
-    """When another thread updates a PDB in `BudgetIndex` and the user's `wake` callback calls `BudgetIndex.verdict`,
-    the two calls should not deadlock.
+def test_callback_can_query_cached_pdbs_without_a_deadlock(world: IndexHarness) -> None:
+    """When a PDB update in another thread unblocks a node and triggers the user's callback, that callback should be
+    able to query the cached PDBs without a deadlock.
     """
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
@@ -537,8 +539,8 @@ def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> 
     ],
 )
 def test_unready_pods_are_retried_without_using_a_disruption(world, changed, woken) -> None:
-    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, the PDB cache should
-    trigger a retry of those pods' evictions. These retries should not count against `disruptionsAllowed`.
+    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, every node waiting to evict
+    such a pod should be queued for a reconcile, regardless of `disruptionsAllowed`.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=2))
     for node, is_ready in [("n1", False), ("n2", True), ("n3", False)]:
@@ -717,8 +719,8 @@ async def test_other_pods_of_a_blocking_pdb_are_not_tried_after_a_webhook_denial
 async def test_empty_selector_depends_on_the_api_version(
     resource: Resource, fed: str, verdict: str, evicted: bool
 ) -> None:
-    """When a PDB has an empty selector, `BudgetIndex` should match it to all pods in policy/v1 and to none in
-    policy/v1beta1. If the API version is not known, `verdict` should return "unknown".
+    """When a PDB has an empty selector, `BudgetIndex` should treat it as covering all pods in policy/v1 and none in
+    policy/v1beta1, as Kubernetes does. If the version is unknown, it should not guess.
     """
     async with FakeApiServer([PODS, resource], bookmark_period=None) as server, server.api_client() as api:
         FakeEvictions(server, budgets=resource)
@@ -739,7 +741,7 @@ async def test_empty_selector_depends_on_the_api_version(
         assert (result.results[0].outcome is Outcome.EVICTED) is evicted
 
 
-def test_another_resource_is_not_followed(world: IndexHarness) -> None:
+def test_pod_informer_is_rejected_where_a_pdb_informer_is_required(world: IndexHarness) -> None:
     """When `BudgetIndex.follow` is given a pod informer instead of a PDB informer, it should raise a ValueError."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))

@@ -108,7 +108,7 @@ async def test_expired_token_is_refreshed(
     server: FakeApiServer, client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the client's token has expired and the kubeconfig has a new one, `evict` should load the new token and
-    succeed, without relying on an informer to refresh it.
+    succeed.
     """
     kubeconfig = server.kubeconfig(tmp_path / "kubeconfig", token="old")
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))

@@ -146,9 +146,9 @@ def test_invalid_timeout_is_rejected(timeout: Any) -> None:
         Deadline.since(START, timeout)
 
 
-def test_naive_datetime_or_unknown_option_value_is_rejected() -> None:
-    """When `Deadline.since` is given a datetime without a time zone, it should raise a ValueError that names the
-    argument. The same applies to an unknown value for `zero`, the option that says what a timeout of 0 means.
+def test_invalid_deadline_argument_raises_a_value_error_that_names_it() -> None:
+    """When a drain deadline is created with an invalid argument, such as a start time without a time zone, the call
+    should raise a ValueError that names the argument.
     """
     with pytest.raises(ValueError, match="started_at must have a time zone"):
         Deadline.since(datetime(2026, 1, 1), 10)  # noqa: DTZ001 - the mistake under test

@@ -65,8 +65,8 @@ def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
 
 
 async def test_blocked_node_is_tried_once_per_interval() -> None:
-    """When a PDB blocks a node that is reconciled every 2 s for ten minutes, `evict_node` should send evictions only
-    every 30 s. All 300 reconciles should get the same status message.
+    """When the retry interval is 30 s and a PDB blocks a node's drain, `evict_node` should send evictions only every 30
+    s, even if the node is reconciled every 2 s.
     """
     api = FakeApi()
     operator = Operator(api, {"n1": blocked_pods(20, api.answers)}, throttle())  # type: ignore[arg-type]  # answers are responses

@@ -104,8 +104,8 @@ async def test_dry_run_is_sent_in_the_query(api: FakeApi) -> None:
 async def test_each_response_maps_to_an_outcome(
     api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None
 ) -> None:
-    """When the server responds, `evict` should return the matching `Outcome`, such as GONE for a 404, without repeating
-    the request.
+    """When `evict` is called for a pod, it should send exactly one request and translate the response into an outcome:
+    for example, EVICTED for a 200, GONE for a 404, or REFUSED for a 429.
     """
     api.answers["web-0"] = answer
     result = await evict(api, pod("web-0"))
@@ -253,8 +253,8 @@ async def test_api_object_is_accepted_as_a_client(api: FakeApi) -> None:
     ids=["none", "url", "object", "class", "other class"],
 )
 async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> None:
-    """When the client argument is not an API client, for example a URL, `evict` and `evict_node` should raise a
-    TypeError, and the throttle should not count an attempt.
+    """When `evict` or `evict_node` is given something other than an API client, such as a URL, it should raise a
+    TypeError. The mistake should not delay later evictions on that node.
     """
     throttle = EvictionThrottle()
     with pytest.raises(TypeError, match=r"cannot evict with this client: .*ApiClient.*kubernetes_asyncio"):

@@ -77,8 +77,8 @@ async def test_each_rejection_is_classified_over_http(
 
 
 async def test_old_server_gets_v1beta1_evictions() -> None:
-    """When the API server has only policy/v1beta1, `evict` should use that version from the first eviction. If a PDB is
-    still being processed, `evict` should report that cause, although such a server's 429 has no Retry-After header.
+    """When an old API server serves only policy/v1beta1, `evict` should use that version from the start, without first
+    sending a policy/v1 eviction that fails.
     """
     async with FakeApiServer([PODS, BETA_BUDGETS], bookmark_period=None) as server, server.api_client() as api:
         evictions = FakeEvictions(server, budgets=BETA_BUDGETS)
@@ -104,7 +104,7 @@ async def test_invalid_utf8_body_is_classified(server: FakeApiServer, evictions:
 
 
 @pytest.mark.parametrize("then", [faults.End.DROP, faults.End.RESET, faults.End.STALL], ids=str)
-async def test_a_broken_connection_is_tried_once(
+async def test_eviction_is_not_resent_after_a_broken_connection(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, then: faults.End
 ) -> None:
     """When the connection breaks or stalls before an eviction's response arrives, `evict` should report a transient

@@ -85,8 +85,8 @@ async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
 async def test_two_tasks_for_one_node_send_one_request(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When two tasks share an `EvictionThrottle` and call `evict_node` for the same node at once, only one should send
-    an eviction. A new `EvictionThrottle`, as after a restart, should allow another attempt immediately.
+    """When two tasks share a rate limiter and call `evict_node` for the same node at once, only one of them should send
+    an eviction request.
     """
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     ref = create(server, "db-1", "db")
@@ -128,8 +128,8 @@ def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expe
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["30", "2", "raise"])), ids="-".join)
 def test_exception_for_one_node_keeps_the_requeues_of_the_others(order: tuple[str, ...]) -> None:
-    """When a reconcile handles three nodes and raises for one, the earliest requeue of the other two should still
-    apply. `PassResults`, which collects each node's result, should also record the exception.
+    """When one reconcile drains three nodes, and one drain raises while the others ask to requeue after 2 s and 30 s,
+    the combined result should still be a requeue after 2 s.
     """
     results = PassResults(clock=Clock())
     for part in order:
@@ -182,8 +182,8 @@ def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: boo
 def test_requeue_delay_is_capped_only_if_the_drain_has_a_deadline(
     started: float | None, timeout: float | None, wanted: Requeue, expected: float
 ) -> None:
-    """When a drain has a start time and a timeout, `Deadline.clamp` should cap the requeue delay at that timeout, even
-    if the start is in the future. If either is missing, the delay should stay unchanged.
+    """When a drain will time out before its next requeue, `Deadline.clamp` should shorten the requeue delay to the time
+    left. For a drain without a start time or timeout, the delay should stay unchanged.
     """
     began = None if started is None else START + timedelta(seconds=started)
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected

@@ -52,10 +52,9 @@ async def test_eviction_metrics_have_no_node_or_pod_labels() -> None:
     assert not any("node" in name or "web" in name for name in names)
 
 
-async def test_overload_has_its_own_labels() -> None:
-    """When an overloaded API server rejects an eviction, the metrics should count that attempt with
-    `result="overloaded"`. Another node's evictions are then postponed, which should be counted with
-    `reason="overload"`.
+async def test_metrics_count_evictions_rejected_or_postponed_by_overload() -> None:
+    """When API server overload causes one eviction to be rejected and another to be postponed, the metrics should count
+    the first with `result="overloaded"` and the second with `reason="overload"`.
     """
     registry, throttle = CollectorRegistry(), EvictionThrottle(30, clock=Clock())
     metrics = EvictionMetrics(registry, throttle=throttle)

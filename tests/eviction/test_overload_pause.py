@@ -12,9 +12,9 @@ OVERLOAD = Refusal(kind=RefusalKind.OVERLOADED, message="too many requests")
 
 
 @pytest.mark.parametrize(("started", "wait"), [(9, 1), (10, 1), (11, 2)])
-def test_only_a_later_attempt_increases_the_pause(started: float, wait: float) -> None:
-    """When an overloaded server rejects a second eviction, `OverloadPause` should double its pause only if that
-    eviction began after the first rejection.
+def test_overload_backoff_doubles_only_for_evictions_sent_after_a_rejection(started: float, wait: float) -> None:
+    """When an overloaded API server rejects two evictions, the backoff should double only if the second was sent after
+    the first had been rejected. Concurrent requests count as one failure.
     """
     pause = OverloadPause()
     pause.extend(OVERLOAD, now=10, started=5)
@@ -35,8 +35,8 @@ def test_only_an_eviction_sent_after_an_overload_resets_the_backoff(started: flo
 
 
 def test_later_rejection_does_not_shorten_the_pause() -> None:
-    """When an overload response with `Retry-After: 20` is followed by one without that header, `OverloadPause` should
-    still pause for the full 20 s.
+    """When an overloaded API server rejects one eviction with `Retry-After: 20` and then another without that header,
+    evictions should stay paused for the full 20 s.
     """
     pause = OverloadPause()
     pause.extend(evolve(OVERLOAD, retry_after=20), now=10, started=5)

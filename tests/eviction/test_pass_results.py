@@ -59,8 +59,8 @@ def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay() -> None
 
 @pytest.mark.parametrize("by", ["add", "collect", "report"])
 def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> None:
-    """When a drain's deadline expires during a reconcile, the requeue should be immediate, despite a configured minimum
-    delay. The next reconcile should respect that minimum again, to avoid a hot loop.
+    """When a reconcile is draining a node and the drain times out midway, the reconcile's result should be an immediate
+    requeue, even if a minimum requeue delay is configured. This should happen only once.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -86,8 +86,8 @@ def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> N
 
 
 def test_nested_results_keep_their_deadline() -> None:
-    """When a node pool's reconcile result is merged into a cluster-wide result, a drain deadline in that pool should
-    still apply. A deadline 3 s away overrides the cluster's minimum requeue delay of 5 s.
+    """When a reconcile result for a drain that times out in 3 s is merged into another result, the merged result should
+    requeue after 3 s, even if it normally waits at least 5 s.
     """
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
@@ -97,8 +97,8 @@ def test_nested_results_keep_their_deadline() -> None:
 
 
 def test_exception_for_a_node_causes_a_requeue() -> None:
-    """When a reconcile raises while handling one node, it should be requeued after 30 s, or at that node's drain
-    deadline if the deadline comes first.
+    """When `PassResults.collect` catches an exception from the code that drains a node, it should request a requeue
+    after 30 s, or sooner if the drain times out before then.
     """
     clock = Clock()
     results = PassResults(clock=clock)
@@ -128,8 +128,8 @@ def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
 
 
 def test_exception_keeps_all_reported_requeues() -> None:
-    """When a reconcile requests a requeue for a node and then raises while handling that node, the reconcile's result
-    should contain both the requeue and the exception.
+    """When code inside a `with PassResults.collect(node)` block requests a requeue and then raises, the exception
+    should be caught and recorded, and the requeue should still apply.
     """
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
@@ -147,8 +147,8 @@ def test_exception_keeps_all_reported_requeues() -> None:
 
 
 def test_two_exceptions_for_one_node_are_both_reported() -> None:
-    """When two operations on the same node each raise during one reconcile, the error recorded for that node should be
-    an ExceptionGroup with both exceptions.
+    """When the `PassResults.collect` context manager catches two exceptions for the same node during one reconcile, it
+    should keep both in an ExceptionGroup instead of overwriting the first.
     """
     results = PassResults(clock=Clock())
     for text in ("one", "two"):
@@ -162,17 +162,17 @@ def test_two_exceptions_for_one_node_are_both_reported() -> None:
     assert len(caught.value.exceptions) == 2
 
 
-def test_no_errors_raise_nothing() -> None:
-    """When nothing failed during a reconcile, `PassResults.raise_errors` should do nothing. That method re-raises the
-    exceptions that were caught during the reconcile.
+def test_raise_errors_is_a_no_op_after_a_successful_reconcile() -> None:
+    """When no exception was caught during a reconcile, `PassResults.raise_errors` should return normally, because it
+    has nothing to re-raise.
     """
     PassResults().raise_errors()
 
 
 @pytest.mark.parametrize("error", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
 def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
-    """When a reconcile raises CancelledError, SystemExit or the like while handling a node, the exception should
-    propagate instead of being recorded as that node's error. Any requeue already requested should be kept.
+    """When CancelledError, SystemExit or the like is raised inside the `PassResults.collect` context manager, the
+    exception should propagate. That context manager catches only ordinary errors.
     """
     results = PassResults(clock=Clock())
 
@@ -187,8 +187,8 @@ def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
 
 
 async def test_cancelled_reconcile_does_not_continue_with_the_next_node() -> None:
-    """When a reconcile is cancelled while handling the first of two nodes, it should end with CancelledError instead of
-    continuing with the second node.
+    """When a task loops over nodes and catches each node's errors with `PassResults.collect`, cancelling the task
+    should end it with CancelledError instead of moving on to the next node.
     """
 
     async def one_pass() -> None:
@@ -219,11 +219,11 @@ async def test_cancelled_reconcile_does_not_continue_with_the_next_node() -> Non
     ],
 )
 @pytest.mark.parametrize("by", ["add", "report"])
-def test_floor_and_ceiling_never_delay_a_deadline(
+def test_requeue_delay_stays_within_its_limits_unless_a_deadline_is_sooner(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
-    """When a minimum (`floor`) or maximum (`ceiling`) requeue delay is configured, a reconcile's requeue should respect
-    it. If a drain times out sooner than the minimum, the requeue should come at that timeout instead.
+    """When a reconcile that drains a node requests a requeue, the delay should be clamped to the configured minimum and
+    maximum. If the drain times out sooner, the requeue should come at that timeout.
     """
     deadline = None
     if left is not None:
@@ -251,9 +251,9 @@ def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
-def test_deadline_of_a_skipped_node_shortens_the_requeue_delay(clock, block_seconds, expected) -> None:
-    """When a reconcile requests a 60 s requeue for one node and skips another whose drain times out in 10 s, it should
-    be requeued at that timeout.
+def test_drain_timeout_shortens_the_requeue_delay_of_another_drain(clock, block_seconds, expected) -> None:
+    """When one reconcile drains two nodes, a 60 s requeue requested for one should be brought forward to when the
+    other's drain times out, even though that drain requested no requeue.
     """
     results = PassResults(floor=5, clock=clock)
     results.add("b", Requeue.after(60))
@@ -262,9 +262,9 @@ def test_deadline_of_a_skipped_node_shortens_the_requeue_delay(clock, block_seco
     assert (results.requeue, results.source) == (Requeue.after(expected), "a")
 
 
-def test_skipped_node_without_an_upcoming_deadline_keeps_the_requeue_delay(clock) -> None:
-    """When a reconcile skips a node whose drain deadline is unset or has already expired, a 60 s requeue requested for
-    another node should stay at 60 s.
+def test_unset_or_expired_timeout_keeps_the_requeue_delay_of_another_drain(clock) -> None:
+    """When one reconcile drains two nodes and only one drain requests a requeue, the other drain's timeout should not
+    shorten that delay if it is unset or has already expired.
     """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
@@ -276,9 +276,9 @@ def test_skipped_node_without_an_upcoming_deadline_keeps_the_requeue_delay(clock
     assert results.requeue == Requeue.after(60)
 
 
-def test_deadline_of_a_skipped_node_alone_causes_no_requeue(clock) -> None:
-    """When a reconcile requests no requeue for any node, it should not be requeued, even if it skipped a node with an
-    upcoming drain deadline. That node may already be drained.
+def test_upcoming_drain_timeout_alone_causes_no_requeue(clock) -> None:
+    """When one reconcile drains two nodes, and one drain is done while the other reports no result, there should be no
+    requeue, even if the second drain has a timeout coming up.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
@@ -305,8 +305,8 @@ def test_equal_bounds_give_a_fixed_delay(clock) -> None:
 
 
 def test_finished_node_does_not_cancel_the_requeue_of_another(clock) -> None:
-    """When a reconcile reports that one node is finished and then requests a 5 s requeue for another, it should be
-    requeued after 5 s.
+    """When one reconcile drains two nodes, and the first drain is done while the second asks to requeue after 5 s, the
+    combined result should be a requeue after 5 s.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
@@ -315,8 +315,8 @@ def test_finished_node_does_not_cancel_the_requeue_of_another(clock) -> None:
 
 
 def test_short_elapsed_time_on_an_injected_clock_shortens_the_requeue_delay(clock) -> None:
-    """When only 0.0625 s pass on an injected clock after a reconcile requests a requeue, that time should still be
-    subtracted from the delay. The real clock would ignore up to 0.1 s.
+    """When a reconcile requests a requeue after 1 s and a fake clock then advances by a fraction of a second, the
+    remaining delay should shrink by exactly that fraction.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(1))

@@ -96,9 +96,9 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
     assert expected.delay == (min(delays) if delays else None)
 
 
-def test_requeue_and_source_do_not_depend_on_order() -> None:
-    """When a reconcile combines the requeues of six nodes in any order, the earliest requeue should win. If two nodes
-    tie, the same node should always be reported as the requeue's `source`.
+def test_earliest_requeue_wins_in_any_order() -> None:
+    """When several requeue requests are combined into one reconcile result, the shortest delay should win regardless of
+    their order. A tie should always be broken the same way.
     """
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
@@ -123,9 +123,9 @@ def test_combining_no_requeue_requests_gives_no_requeue(items: tuple[Requeue | N
 
 
 @pytest.mark.parametrize("value", [30, "x", 0])
-def test_numbers_are_not_taken_for_requeues(value: Any) -> None:
-    """When `soonest` or `PassResults.add` is given a number instead of a `Requeue`, it should raise a TypeError,
-    because 0 could mean either now or never.
+def test_bare_number_is_rejected_as_a_requeue_request(value: Any) -> None:
+    """When a caller requests a requeue with a bare number instead of `Requeue.after(seconds)`, the call should raise a
+    TypeError, because 0 could mean either now or never.
     """
     with pytest.raises(TypeError, match=r"Requeue\.after"):
         soonest(Requeue.NOW, value)
@@ -133,8 +133,10 @@ def test_numbers_are_not_taken_for_requeues(value: Any) -> None:
         PassResults().add("x", value)
 
 
-def test_soonest_is_linear() -> None:
-    """When `soonest` picks the earliest of 10,000 requeues, it should do exactly ten times the work needed for 1,000."""
+def test_picking_the_earliest_requeue_takes_linear_time() -> None:
+    """When `soonest` picks the earliest of many requeue requests, its cost should grow linearly with their number. The
+    test measures cost by counting reads of their `delay` attribute.
+    """
     looks = 0
 
     class Looked(Requeue):
@@ -171,8 +173,8 @@ print(NodeResult("n1", Requeue.DONE, blocked, None).message)
 
 @pytest.mark.long
 def test_requeues_and_messages_do_not_depend_on_the_hash_seed() -> None:
-    """When Python runs with different values of `PYTHONHASHSEED`, the eviction library should choose the same requeue,
-    list blocked nodes in the same order, and produce the same status message.
+    """When a script passes nodes and pods to the eviction library in set order and prints the resulting requeue and
+    status message, its output should be identical for different values of `PYTHONHASHSEED`.
     """
     seen = {
         subprocess.run(

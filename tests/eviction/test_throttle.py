@@ -43,9 +43,11 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 # ---------------------------------------------------------------- one key
 
 
-def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a PDB keeps blocking a node's evictions, cancelling a retry delay that has already ended should not reset
-    how long the node has been blocked. `EvictionThrottle.release` is the call that cancels a delay.
+def test_requesting_a_retry_that_is_already_due_keeps_the_blocked_duration(
+    throttle: EvictionThrottle, clock: Clock
+) -> None:
+    """When a PDB keeps blocking a node's drain and the caller requests a retry that is due anyway, the eviction rate
+    limiter should still remember how long the node has been blocked.
     """
     block(throttle, "n1")
     clock.advance(30.001)
@@ -54,9 +56,9 @@ def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: 
     assert denied(throttle, "n1").blocked_for == pytest.approx(30.001)
 
 
-def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a node's eviction was rejected, the throttle should deny further attempts for that node for one interval,
-    and report the remaining time in `retry_in`.
+def test_rejected_eviction_delays_its_node_for_the_retry_interval(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a PDB blocks an eviction, a rate limiter with a 30 s retry interval should deny further attempts on that
+    node for 30 s and report the time left.
     """
     block(throttle, "n1")
     clock.advance(29.9)
@@ -67,8 +69,10 @@ def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, cl
     take(throttle, "n1")
 
 
-def test_elapsed_equal_to_the_interval_is_allowed(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When exactly one interval has passed since a rejection, the throttle should allow the next attempt."""
+def test_retry_is_allowed_exactly_when_the_interval_ends(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When exactly 30 s have passed since a PDB blocked an eviction, a rate limiter with a 30 s retry interval should
+    allow the retry.
+    """
     block(throttle, "n1")
     clock.advance(30)
     assert throttle.peek("n1") is None
@@ -128,8 +132,8 @@ def test_rejection_overrides_success_within_one_drain_attempt(throttle: Eviction
 def test_attempt_without_a_reported_outcome_delays_the_retry(
     throttle: EvictionThrottle, error: type[BaseException] | None
 ) -> None:
-    """When an attempt to drain a node returns or raises without reporting a result, `EvictionThrottle` should count it
-    as failed and delay the next attempt by 30 s.
+    """When a caller gets the rate limiter's permission to evict a node's pods but never tells it the outcome, the
+    limiter should assume failure and delay the next attempt by 30 s.
     """
 
     def leave() -> None:
@@ -146,8 +150,8 @@ def test_attempt_without_a_reported_outcome_delays_the_retry(
 
 
 def test_exception_after_success_delays_the_retry(throttle: EvictionThrottle) -> None:
-    """When an attempt to drain a node reports success but then raises, `EvictionThrottle` should count it as failed and
-    delay the next attempt.
+    """When a caller tells the rate limiter that a node's evictions succeeded but then raises inside the limiter's
+    `with` block, the limiter should count a failure and delay the next attempt.
     """
 
     def attempt() -> None:
@@ -191,7 +195,7 @@ def test_blocked_duration_counts_from_the_first_rejection(throttle: EvictionThro
     assert denied(throttle, "n1").blocked_for == 90
 
 
-def test_denied_is_false_and_not_none(throttle: EvictionThrottle) -> None:
+def test_peek_returns_a_falsy_object_for_a_node_that_must_wait(throttle: EvictionThrottle) -> None:
     """When a node must wait before its next eviction, `EvictionThrottle.peek` should return a `Denied` object, which is
     falsy but not None.
     """
@@ -211,9 +215,9 @@ def test_a_recreated_node_is_tried_at_once(throttle: EvictionThrottle) -> None:
     assert not throttle.acquire(("n1", "uid-a"))
 
 
-def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a restart replaces the `EvictionThrottle`, the new one should allow an immediate attempt for a blocked node,
-    and delay the node again once that attempt is rejected.
+def test_blocked_eviction_may_be_retried_at_once_after_a_restart(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an operator restarts and creates a new rate limiter, that limiter should allow one immediate retry of a
+    blocked eviction. If the retry is blocked too, the next one should have to wait.
     """
     block(throttle, "n1")
     restarted = EvictionThrottle(30, clock=clock)
@@ -253,8 +257,8 @@ LOSSES = {
 
 @pytest.mark.parametrize("lose_entry", LOSSES.values(), ids=LOSSES)
 def test_successful_attempt_needs_no_requeue_after_its_node_is_forgotten(throttle, clock, lose_entry) -> None:
-    """When an attempt to drain a node has succeeded, its result should remain "no requeue", even after
-    `EvictionThrottle` has dropped or replaced its state for that node.
+    """When a node's evictions have succeeded and the caller asks whether to requeue, the answer should be no, even if
+    the eviction rate limiter has since dropped or replaced its record of that node.
     """
     with take(throttle, "n1") as permit:
         permit.succeeded()
@@ -264,9 +268,8 @@ def test_successful_attempt_needs_no_requeue_after_its_node_is_forgotten(throttl
 
 @pytest.mark.parametrize("fails_by", ["a rejection", "an exception"])
 def test_failed_attempt_is_requeued_after_its_node_is_forgotten(throttle, fails_by) -> None:
-    """When an attempt to drain a node reports success but then fails, it should request a requeue, even if
-    `EvictionThrottle.forget` dropped the node in between. The requeue is immediate, because a forgotten node has no
-    retry delay.
+    """When one eviction on a node succeeds and the next fails, the caller should be told to requeue immediately if the
+    rate limiter has forgotten the node in between. The success must not hide the failure.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.succeeded()
@@ -322,7 +325,9 @@ def test_retry_delay_of_an_abandoned_attempt_counts_from_its_start(clock: Clock)
 
 
 @pytest.mark.parametrize("second", ["succeeded", "refused", "in flight"])
-def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock, second: str) -> None:
+def test_result_of_a_timed_out_attempt_is_ignored_once_another_begins(
+    throttle: EvictionThrottle, clock: Clock, second: str
+) -> None:
     """When an attempt to drain a node times out and a second attempt begins, `EvictionThrottle` should ignore any
     result that the first attempt reports afterwards.
     """
@@ -358,8 +363,8 @@ def test_late_rejection_does_not_restore_a_forgotten_node(throttle: EvictionThro
 
 
 def test_late_rejection_counts_only_for_the_newest_attempt(throttle: EvictionThrottle) -> None:
-    """When a caller reports a drain attempt as successful and afterwards reports a rejected eviction,
-    `EvictionThrottle` should delay retries only if no newer attempt on that node has begun.
+    """When an attempt to drain a node evicts one pod and is later blocked on another, the eviction rate limiter should
+    delay retries only if no newer attempt on that node has begun.
     """
     first = take(throttle, "n1")
     first.succeeded()
@@ -525,8 +530,10 @@ class Counting:
         return isinstance(other, Counting) and self.number == other.number
 
 
-def test_acquire_costs_the_same_for_ten_keys_and_for_a_hundred_thousand() -> None:
-    """When the throttle tracks 100,000 nodes, `acquire` should do about as much work as with ten nodes."""
+def test_rate_limiter_cost_does_not_grow_with_the_number_of_nodes() -> None:
+    """When the eviction rate limiter tracks 100,000 nodes, asking it for permission to drain another should cost about
+    as much as with ten nodes.
+    """
     work = {}
     for size in (10, 100_000):
         throttle = EvictionThrottle(30, clock=Clock())
@@ -629,8 +636,8 @@ def test_backward_clock_jump_does_not_extend_the_retry_delay(
 def test_each_rejection_kind_has_its_delay(
     throttle: EvictionThrottle, refused: Refusal, wait: float, reason: str
 ) -> None:
-    """When an eviction is rejected, the throttle should choose the node's delay from the cause and Retry-After. For
-    example, a blocking PDB means 30 s, or 120 s with `Retry-After: 120`.
+    """When an eviction is rejected, the wait before retrying that node should depend on the cause and on Retry-After.
+    For example, a blocking PDB means 30 s, or 120 s with `Retry-After: 120`.
     """
     block(throttle, "n1", refused)
     answer = denied(throttle, "n1")
@@ -649,8 +656,8 @@ def test_deleted_pod_causes_no_retry_delay(throttle: EvictionThrottle, kind: Ref
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
 def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
-    """When an attempt to drain a node finds one pod already deleted, `EvictionThrottle` should treat the attempt as
-    still running. If a PDB then blocks another pod, the normal retry delay should apply.
+    """When a caller is draining a node and finds one pod already deleted, the eviction rate limiter should keep other
+    callers away from that node, because more pods may remain to be evicted.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(kind))
@@ -686,8 +693,8 @@ def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
 
 
 def test_exception_after_a_deleted_pod_delays_the_retry(throttle) -> None:
-    """When an attempt to drain a node finds a pod already deleted and then raises, `EvictionThrottle` should delay the
-    retry by 30 s. The deleted pod alone would count as a success, but the exception fails the attempt.
+    """When the code that drains a node raises, the eviction rate limiter should delay the retry by 30 s, even if the
+    only pod tried so far was already gone.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -708,9 +715,9 @@ def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThrottle, order: int) -> None:
-    """When one eviction on a node fails permanently and another temporarily, `EvictionThrottle` should allow a retry
-    after the shorter delay of the temporary failure. Here, one pod matches two PDBs, and a single PDB blocks the other.
+def test_misconfigured_pod_does_not_delay_the_retry_of_another(throttle: EvictionThrottle, order: int) -> None:
+    """When a PDB temporarily blocks a pod's eviction, the retry should be allowed after the usual 30 s, even if another
+    pod on that node cannot be evicted at all because it matches two PDBs.
     """
     with take(throttle, "n1") as permit:
         for kind in [RefusalKind.SEVERAL_BUDGETS, RefusalKind.BUDGET][::order]:
@@ -721,9 +728,9 @@ def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThr
     assert answer.refusal.kind is RefusalKind.BUDGET
 
 
-def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
-    """When two evictions on a node are rejected with a Retry-After of 120 s and 4 s, the throttle should delay the node
-    for 120 s.
+def test_node_waits_for_the_longest_retry_after(throttle: EvictionThrottle) -> None:
+    """When two evictions on a node are rejected, one with `Retry-After: 120` and one with `Retry-After: 4`, the next
+    attempt on that node should wait 120 s.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.BUDGET, 120))
@@ -745,8 +752,8 @@ def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
 
 
 def test_jitter_scales_with_the_random_number(clock) -> None:
-    """When a 40 s throttle has `jitter=0.5` (up to 20 s extra) and its random generator returns 0.5, the retry delay
-    should be 50 s.
+    """When blocked evictions are retried after 40 s plus up to 20 s of jitter, a random number of 0.5 should give a
+    delay of 50 s.
     """
     throttle = EvictionThrottle(40, jitter=0.5, clock=clock, rng=lambda: 0.5)
     block(throttle, "n1")
@@ -754,7 +761,9 @@ def test_jitter_scales_with_the_random_number(clock) -> None:
 
 
 def test_the_largest_factor_is_accepted(clock) -> None:
-    """When the backoff `factor` is 100, the largest allowed value, the throttle's delay should grow from 1 s to 100 s."""
+    """When the exponential backoff for evictions starts at 1 s and uses the largest allowed `factor`, 100, the retry
+    delay after a second rejection should be 100 s.
+    """
     throttle = EvictionThrottle(1, factor=100, clock=clock)
     block(throttle, "n1")
     clock.advance(1)
@@ -765,9 +774,9 @@ def test_the_largest_factor_is_accepted(clock) -> None:
 # ---------------------------------------------------------------- overload
 
 
-def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When one node's eviction finds the API server overloaded, the throttle should pause evictions on all nodes until
-    Retry-After has passed.
+def test_overload_pauses_evictions_on_all_nodes(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an overloaded API server rejects an eviction on one node, evictions on all nodes should be paused until the
+    response's Retry-After has passed.
     """
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED, 5))
     answer = denied(throttle, "n2")
@@ -864,7 +873,7 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 # ---------------------------------------------------------------- release
 
 
-def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
+def test_early_retry_still_waits_one_second_after_a_rejection(throttle: EvictionThrottle, clock: Clock) -> None:
     """When an eviction is rejected and the caller immediately requests an early retry with `EvictionThrottle.release`,
     the retry should still wait for 1 s, the default `min_gap`.
     """
@@ -875,9 +884,9 @@ def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottl
     assert throttle.acquire("n1")
 
 
-def test_release_never_lengthens_the_retry_delay(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a rejected eviction has a retry delay of 30 s, `EvictionThrottle.release(node, min_gap=60)` should not
-    extend it to 60 s. That method only ever brings a retry forward.
+def test_requesting_an_early_retry_never_postpones_it(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a rejected eviction is due for a retry in 1 s, requesting an early retry should not postpone it, even if the
+    request specifies at least 60 s between attempts.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -896,9 +905,9 @@ def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock:
     assert denied(throttle, "n1").retry_in == 50
 
 
-def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle: EvictionThrottle) -> None:
-    """When `release`, which ends a retry delay early, is called for an unknown node or for one with an eviction in
-    flight, it should be a no-op.
+def test_early_retry_of_an_unknown_or_busy_node_is_a_no_op(throttle: EvictionThrottle) -> None:
+    """When the eviction rate limiter is asked to allow an early retry for an unknown node, or for a node with an
+    eviction still in flight, it should do nothing.
     """
     throttle.release("unknown")
     take(throttle, "n1")
@@ -963,9 +972,9 @@ def test_default_interval_is_30_seconds() -> None:
     assert 29 < denied(throttle, "n1").retry_in <= 30
 
 
-def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
-    """When a throttle method is given an invalid argument, as in `acquire(["n1"])`, it should raise an error that
-    explains the mistake. The throttle should remain usable.
+def test_invalid_rate_limiter_argument_raises_an_explanatory_error(throttle: EvictionThrottle) -> None:
+    """When the eviction rate limiter gets an invalid argument, such as a list instead of a node name, it should raise
+    an error that explains the mistake, and remain usable.
     """
     with pytest.raises(TypeError, match="classify_refusal"):
         take(throttle, "n1").refused(ValueError("429"))  # type: ignore[arg-type]  # the mistake under test

@@ -176,10 +176,9 @@ OTHERS_PROBE = Scenario(
 @given(SCENARIOS)
 @example(WATCH_DIES_AFTER_UPDATE)
 @example(OTHERS_PROBE)
-def test_drains_evict_and_time_out_on_time_despite_random_faults(scene: Scenario) -> None:
-    """When an operator drains nodes despite random errors, latency and a dead PDB watch, it should evict each pod
-    within a bounded time once its PDB allows that. If a drain times out, the operator should notice promptly and stop
-    evicting from that node.
+def test_random_faults_never_stall_a_drain_or_make_it_miss_its_timeout(scene: Scenario) -> None:
+    """When an operator drains nodes under random API errors and latency, no drain should get stuck: each pod should be
+    evicted after its PDB allows it, or the drain should stop at its timeout.
     """
 
     async def drain() -> Operator:

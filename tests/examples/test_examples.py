@@ -104,9 +104,9 @@ async def test_machine_stays_on_until_volumes_detach_or_time_out(
     assert [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR] == []
 
 
-async def test_a_pool_keeps_the_cordon_of_someone_else() -> None:
-    """When someone else cordoned a node before its NodePool was scaled to zero and back up, the example NodePool
-    operator should leave the node cordoned.
+async def test_cancelled_pool_drain_keeps_a_cordon_set_by_someone_else() -> None:
+    """When the example NodePool operator starts to drain a node that someone else had cordoned, and the drain is then
+    called off, the operator should leave the node cordoned.
     """
     async with retiring(replicas=1) as (server, _):
         server.budget("web", 0)
@@ -134,9 +134,9 @@ async def test_scaling_up_during_a_drain_uncordons_the_node() -> None:
         assert (server.cordoned("n0"), server.evicted, off) == (False, [], {})
 
 
-async def test_drain_pauses_while_its_pool_is_quarantined() -> None:
-    """When a NodePool becomes invalid during a drain, the example operator should evict nothing until the NodePool is
-    fixed.
+async def test_drain_pauses_while_its_node_pool_is_invalid() -> None:
+    """When the example operator is draining the nodes of a NodePool and someone puts an invalid duration in that
+    NodePool's spec, the operator should evict nothing until it is fixed.
     """
     async with retiring(replicas=0) as (server, off):
         server.budget("web", 0)
@@ -204,8 +204,8 @@ async def test_collector_removes_orphans_only_if_all_owners_are_valid(
 
 
 async def test_collector_removes_nothing_if_an_owner_has_no_name(server: FakeApiServer, collector: ModuleType) -> None:
-    """When a listed NodePool has no name, the example garbage collector should remove no cloud machine, because that
-    NodePool could own any of them.
+    """When a corrupt LIST response contains a NodePool without a name, the example garbage collector should not delete
+    a cloud machine that looks orphaned. The nameless NodePool could be its owner.
     """
     pool(server, "pool-a")
     server.put_raw(NODEPOOLS, "nameless", lambda version: b'{"metadata":{"resourceVersion":"%s"}}' % version.encode())
@@ -250,8 +250,8 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
 
 @pytest.mark.ticking_too
 async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
-    """When a PDB blocks a drain, the example drainer should show that in the node's condition and in its gauges. At the
-    deadline, it should count one timeout and reset the gauges.
+    """When a PDB blocks a drain until it times out, the example drain operator should report first the blockage and
+    then the timeout, both in a node condition and in Prometheus metrics.
     """
     drainer, registry = example("drainer"), CollectorRegistry()
     value, options = registry.get_sample_value, InformerOptions(registry=registry)
@@ -282,9 +282,8 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
 
 
 async def test_maintenance_paces_each_node_separately() -> None:
-    """When the example maintenance operator drains several nodes in one reconcile every 2 s, each node should keep its
-    own schedule. For example, a node blocked by a PDB is retried only every 30 s, while another reaches its 11 s drain
-    timeout on time.
+    """When the example maintenance operator drains several nodes in one shared reconcile loop, each node should keep
+    its own retry schedule and timeout, although the loop runs far more often.
     """
     program = example("maintenance")
 

@@ -320,8 +320,8 @@ TWO_AND_SILENCE = Act(4000.0, [faults.NoAnswer()], [faults.Cut(after_lines=2, th
 @example(Setting(bookmarks=None), [TWO_AND_SILENCE])
 @thorough
 def test_cache_recovers_from_arbitrary_responses(setting: Setting, played: list[Act]) -> None:
-    """When a server sends arbitrary errors and malformed responses and then recovers, the cache should match it within
-    1,300 s, and `health` should never report a stale cache as `live` for longer than that.
+    """When an API server sends random errors and malformed responses and then recovers, the informer's cache should
+    catch up. The informer should not keep reporting itself as healthy indefinitely while its cache is stale.
     """
     run(survive(setting, played))
 

@@ -214,8 +214,8 @@ UNMARKED = [
 @example(Mode(initial_list="stream", lagging=True), UNMARKED)
 @thorough
 def test_informer_converges_after_any_fault_schedule(mode: Mode, steps: list[Step]) -> None:
-    """When a random sequence of faults has ended, the cache and every handler should match the server, without excess
-    requests or leaks.
+    """When an API server recovers from a random sequence of faults, such as dropped watches, the informer should bring
+    its cache and all its event handlers up to date with the server's objects.
     """
     try:
         run(perform(mode, steps))
@@ -261,8 +261,8 @@ SCHEDULE = [
 
 @pytest.mark.long
 async def test_printed_script_replays_the_same_schedule() -> None:
-    """When the `script` helper turns a sequence of injected faults into the source of a Python test, that test should
-    reproduce the original run: the informer sends its requests at the same times.
+    """When a sequence of injected API server faults is printed as a Python script for debugging, running that script
+    should produce the same request timings as injecting the faults directly.
     """
     times: list[list[float]] = []
 

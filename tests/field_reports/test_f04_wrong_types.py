@@ -68,8 +68,8 @@ async def test_wrong_type_quarantines_only_its_object(world: World) -> None:
 
 
 async def test_fix_inside_a_list_is_a_json_patch(world: World) -> None:
-    """When the invalid field is inside a list, such as `spec.groups[1].tenant`, the suggested `kubectl patch` should be
-    a JSON patch that changes only that field.
+    """When an object has a value of the wrong type inside a list, such as `spec.groups[1].tenant`, the informer should
+    suggest a `kubectl patch` command with a JSON patch that fixes only that field.
     """
     spec = json.loads(SPECS[0])
     world.server.create(WIDGETS, {"metadata": {"name": "w0", "namespace": "team-a"}, "spec": spec})

@@ -81,8 +81,8 @@ async def test_invalid_object_is_logged_periodically_not_on_every_edit(world: Wo
 
 
 async def test_terminating_invalid_object_is_reported_again(world: World) -> None:
-    """When the informer has reported an object as invalid and the object then gets a deletionTimestamp, the informer
-    should immediately log it and notify handlers a second time. This lets a controller run its finalizer.
+    """When an object that already failed validation gets a deletionTimestamp, the informer should immediately log it
+    and notify handlers again. Otherwise its controller would not learn that it has a finalizer to run.
     """
     world.on_list(
         list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])])

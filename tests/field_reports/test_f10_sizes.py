@@ -126,7 +126,9 @@ async def test_large_watch_event_is_read_in_linear_time() -> None:
 
 
 async def test_slowly_arriving_event_causes_no_relist(world: World) -> None:
-    """When an event arrives in pieces 20 seconds apart, it should be applied without a relist."""
+    """When a large watch event arrives in pieces 20 seconds apart, the informer should wait for all of it and cache the
+    object, without a relist.
+    """
     line = blob("w", "11", 64 * KIB)
     world.on_list(list_json("10", []))
     world.on_watch([step for piece in pieces(line) for step in (piece, Wait(20))], SILENT)

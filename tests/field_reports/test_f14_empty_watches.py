@@ -30,7 +30,7 @@ async def test_short_empty_watches_slow_down_and_lead_to_a_list(world: World) ->
 
 async def test_long_empty_watch_causes_no_relist(world: World) -> None:
     """When a server ignores `timeoutSeconds` and closes every watch after five minutes without an event, the informer
-    should never relist. After one warning and one recovery message in the log, it should stay healthy.
+    should keep resuming from the same resourceVersion and never relist.
     """
     world.on_list(list_json("40", [widget_json("a", "1")]))
     world.on_watch([Wait(300)], times=None)

@@ -16,8 +16,8 @@ REMIND_EVERY = 300.0
 
 
 async def test_relist_detects_missed_deletions(world: World) -> None:
-    """When a cached object is missing from a relist, the informer should remove it from the cache and indexes, and call
-    the delete handlers. An invalid object that is missing should no longer be tracked or logged.
+    """When a cached object is missing from a relist, the informer should remove it from the cache and indexes, and then
+    call the delete handlers.
     """
     bad = {"drainTimeout": "1"}
     world.on_list(

@@ -62,8 +62,8 @@ async def test_overdue_watch_is_an_error(world: World) -> None:
 
 
 async def test_short_watch_timeout_detects_silence_sooner(world: World) -> None:
-    """When a watch goes silent with `watch_timeout=20`, the informer's cache should catch up within 75 s. Such a watch
-    lasts a random 20 to 40 s, and the informer allows another 30 s of grace.
+    """When a watch hangs without closing and `watch_timeout` is only 20 s, the informer should reconnect and cache a
+    newly created object in little more than a minute.
     """
     server = world.server
     server.watch_rules.bookmark_period = None
@@ -89,7 +89,9 @@ async def test_watch_timeouts_are_randomized(world: World) -> None:
 
 @pytest.mark.parametrize(("verb", "limit"), [("list", 120.0), ("watch", 120.0)])
 async def test_request_without_a_response_times_out(world: World, verb: str, limit: float) -> None:
-    """When a LIST or WATCH gets no response, it should fail after 120 seconds and be retried."""
+    """When the API server never responds to a LIST or WATCH, the informer should time out after 120 seconds and retry
+    the request.
+    """
     world.server.create(WIDGETS, widget_json("a", ""))
     world.server.faults.add(match(verb, WIDGETS), faults.NoAnswer())
     async with world.follow(sync=False) as follower:
@@ -133,7 +135,9 @@ async def test_connection_attempt_times_out(world: World) -> None:
 
 
 async def test_stalled_list_body_times_out(world: World) -> None:
-    """When a LIST body stalls, the informer should keep its cache, and retry after 120 seconds."""
+    """When a LIST response stalls halfway during a relist, the informer should time out after 120 seconds and retry,
+    keeping its cached objects in the meantime.
+    """
     world.server.create(WIDGETS, widget_json("a", ""))
     world.on_list(faults.Pass(), Script(HALF, End.STALL))
     async with world.follow() as follower:

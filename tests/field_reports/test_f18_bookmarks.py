@@ -17,7 +17,7 @@ HOLLOW = {
 }
 
 
-async def test_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
+async def test_bookmark_advances_the_resource_version_without_being_validated(world: World) -> None:
     """When the object in a BOOKMARK event has a spec that would fail validation, the informer should take only its
     resourceVersion, and not report an invalid object.
     """

@@ -33,7 +33,9 @@ NO_SUCH_KIND = faults.Answer(404, status_json(404, "NotFound", "the server could
 
 
 async def test_sync_error_names_the_missing_permission(world: World) -> None:
-    """When LIST is forbidden, `wait_for_sync` should fail early with the 403, and succeed once it is allowed."""
+    """When RBAC forbids an informer's LIST, `wait_for_sync` should raise an error that names the missing permission
+    instead of waiting for its timeout. Once the permission is granted, the informer should sync.
+    """
     world.server.create(WIDGETS, widget_json("a", ""))
     world.server.forbid(WIDGETS, "list")
     async with world.server.api_client() as api, InformerFactory(api) as factory:

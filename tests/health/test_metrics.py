@@ -268,8 +268,10 @@ def test_dropped_registry_is_not_kept_alive():
     assert reference() is None
 
 
-def test_recorder_without_a_registry_is_a_no_op():
-    """When `observe` is given no Prometheus registry, it should return a `Recorder` whose methods are no-ops."""
+def test_recording_metrics_without_a_registry_is_a_no_op():
+    """When informer metrics are set up without a Prometheus registry, recording a request or an event should do nothing
+    instead of raising.
+    """
     recorder = observe(None, object(), WIDGETS, "")  # type: ignore[arg-type]
     assert type(recorder) is Recorder
     recorder.request("list", "ok")

@@ -76,9 +76,9 @@ def test_probe_lines_use_informer_names() -> None:
     assert liveness(other) == (200, "pods.v1 (ns=b): live, synced\n")
 
 
-def test_probe_line_falls_back_to_the_resource() -> None:
-    """When `readiness` is given an informer-like object without a `name` attribute, the response body should identify
-    it by its resource, such as "widgets.v1.example.test".
+def test_readiness_response_identifies_a_nameless_informer_by_its_resource() -> None:
+    """When a readiness probe checks a custom informer that has no `name` attribute, the response body should identify
+    the informer by its resource, such as "widgets.v1.example.test".
     """
 
     @frozen

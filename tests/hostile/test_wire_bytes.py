@@ -99,8 +99,8 @@ def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: 
 @pytest.mark.parametrize("where", PLACES)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_list_item_is_never_dropped_silently(poison: bytes, where: str):
-    """When an item in a LIST response has corrupt bytes anywhere, `ApiListerWatcher.list` should account for that item
-    and still return the others. It may return the item, possibly marked as invalid, or count it as unidentifiable.
+    """When one item in a LIST response contains corrupt bytes, `ApiListerWatcher.list` should still return the other
+    items. The corrupt item should be either returned or reported as unreadable, never silently dropped.
     """
     bad = item("h", poison=poison, where=where)
     found = listed(page([GOOD[0], bad, GOOD[1]]))

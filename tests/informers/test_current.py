@@ -79,10 +79,11 @@ async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
 
 
 @pytest.mark.parametrize("why", ["period", "long period", "asked", "lost event"])
-async def test_informer_is_failing_until_an_overdue_relist_succeeds(why: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_failed_relist_keeps_the_informer_unhealthy_until_a_retry_succeeds(
+    why: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a relist fails, the informer should keep retrying and report its health as `failing` until a LIST succeeds,
-    even if its watch still delivers events. This applies to relists caused by `relist_period`, `relist()` or a corrupt
-    watch stream.
+    even if its watch still delivers events.
     """
     server = LaggingServer(WIDGETS, bookmark_period=5)
     server.create("a")

@@ -49,9 +49,11 @@ async def test_relist_admits_an_object_after_a_transient_decode_error(initial_li
 
 
 @pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, sensitive=True)], ids=["plain", "sensitive"])
-async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.LogCaptureFixture) -> None:
-    """When a relist finds a quarantined object with the same validation errors as before, the informer should not log
-    the object again or notify handlers and quarantine subscribers again.
+async def test_relist_does_not_report_the_same_validation_errors_again(
+    resource: Resource, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a relist finds that an object still fails validation with the same errors as before, the informer should not
+    log it or notify any callback a second time.
     """
     fake, seen, notified = source("good", resource=resource), Replay(), []
     fake.create("bad", {"timeout": "1"})
@@ -68,8 +70,8 @@ async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.
 
 
 async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> None:
-    """When a relist finds different validation errors in an unchanged object, the informer should call the
-    `on_quarantined` handler again with the new errors.
+    """When a user's validation rules change so that an unchanged object fails with different errors, the informer
+    should pass the new errors to its handler for invalid objects at the next relist.
     """
     keys, summaries = {"default/a"}, []
     fake = source()
@@ -84,9 +86,9 @@ async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> 
 
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
-async def test_source_that_returns_dicts_raises_type_error(item: object) -> None:
-    """When a custom ListerWatcher returns plain dicts from a list or watch, the DegradedListerWatcher that wraps it
-    should raise a TypeError that points to the KubeObject and ListWatch classes.
+async def test_lister_watcher_that_returns_dicts_causes_a_type_error(item: object) -> None:
+    """When a custom ListerWatcher returns plain dicts instead of this library's object type, validating its list or
+    watch results should raise a TypeError that names the classes to use instead.
     """
     wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
     with pytest.raises(TypeError, match=r"dict, which.*ListWatch.*KubeObject"):
@@ -184,7 +186,7 @@ async def test_overdue_watch_is_logged_only_once_it_is_idle(caplog: pytest.LogCa
 
 async def test_slow_calls_within_their_timeouts_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     """When a custom ListerWatcher is slow but each `list()` and `watch()` call stays within its timeout, the informer
-    should log no warning about a hung call, even after it has stopped.
+    should log no warning about a hung call.
     """
     async with SharedInformer(SlowSource(page=110, pages=5, opening=110)) as informer:
         await asyncio.sleep(HOUR)
@@ -245,9 +247,9 @@ async def test_failing_index_function_makes_only_its_index_incomplete() -> None:
 
 
 @pytest.mark.parametrize("how", ["update", "delete", "update in a list", "missing from a list", "quarantine, delete"])
-async def test_an_index_becomes_complete_again(how: str) -> None:
-    """When an index function has raised for an object and that object is then fixed or deleted, `by_index(...,
-    require_complete=True)` should succeed again.
+async def test_index_recovers_once_an_unindexable_object_is_fixed_or_deleted(how: str) -> None:
+    """When an index is incomplete because its index function raised for one object, fixing or deleting that object
+    should let lookups that demand a complete index succeed again.
     """
     bench, lister = await cache_with_failing_index()
     a, fixed = good(obj("a", team="x")), good(obj("b", 2, team="y"))

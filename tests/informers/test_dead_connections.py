@@ -97,8 +97,8 @@ async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, wat
 async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, watch_timeout: float, is_cut: bool
 ) -> None:
-    """When a proxy drops every watch after 30 s, an informer with `watch_timeout=14` should be unaffected. With
-    `watch_timeout=300`, the informer should log a warning and relist.
+    """When a proxy drops every watch after 30 s, setting `watch_timeout` low enough for watches to end before then
+    should let the informer run without warnings or relists.
     """
 
     async def cut(exchange: Exchange, proceed: Proceed) -> None:
@@ -115,9 +115,9 @@ async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
     assert (len(server.lists()) > 1) is is_cut
 
 
-async def test_watch_with_bookmarks_or_in_memory_is_not_reopened(server: FakeApiServer) -> None:
+async def test_healthy_idle_watch_is_not_reopened(server: FakeApiServer) -> None:
     """When an idle watch receives regular bookmarks, the informer should keep it open instead of treating the
-    connection as dead. The same applies to a silent watch on an in-memory `FakeListerWatcher`.
+    connection as dead. A watch on an in-memory fake should stay open even without bookmarks.
     """
     server.watch_rules.bookmark_period = 60
     in_memory = FakeListerWatcher(WIDGETS)
@@ -127,7 +127,9 @@ async def test_watch_with_bookmarks_or_in_memory_is_not_reopened(server: FakeApi
 
 
 async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer) -> None:
-    """When one event takes minutes to arrive, its connection should be kept."""
+    """When a watch event trickles in over more than 100 seconds, the informer should keep reading it instead of
+    treating the connection as dead and reconnecting.
+    """
     server.faults.add(match("watch"), faults.Drip(bytes_per_second=2, chunk=40), times=None)
     async with synced_informer(server.url) as informer:
         assert await seconds_until_seen(server, informer, "slow") > 100
@@ -136,11 +138,11 @@ async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer)
 
 @pytest.mark.long
 @pytest.mark.parametrize(("compaction", "first_bookmarks"), [(60, None), (300, 60)])
-async def test_reopening_idle_watches_adds_no_relists_under_compaction(
+async def test_reopening_idle_watches_adds_at_most_two_relists_under_compaction(
     server: FakeApiServer, compaction: int, first_bookmarks: float | None
 ) -> None:
-    """When a server compacts its history and sends no bookmarks, an informer that reopens idle watches to detect dead
-    connections should relist hardly more often than an informer that leaves them open.
+    """When a server compacts its history and sends no bookmarks, reopening idle watches to detect dead connections
+    should cost the informer at most two extra relists in two hours.
     """
     server.add_resource(CLUSTERS)
     server.watch_rules.bookmark_period = first_bookmarks
@@ -210,7 +212,9 @@ async def test_dead_connection_is_still_detected_after_a_hung_reconnect(server: 
 
 @pytest.mark.long
 async def test_reconnects_of_many_dead_watches_are_spread_out(server: FakeApiServer) -> None:
-    """When 60 connections die together, all should be replaced within 90 s, a few in each second."""
+    """When an informer watches 60 namespaces and all 60 watches hang at once, it should reopen them within 90 s, a few
+    per second rather than in one burst.
+    """
     async with synced_informer(server.url, namespace=[f"n{number}" for number in range(60)]):
         server.end_watches(end=End.STALL)
         await asyncio.sleep(89)
@@ -279,8 +283,8 @@ async def test_watch_that_opens_and_breaks_does_not_count_as_live(server: FakeAp
 async def test_watch_moves_away_from_a_stale_api_server(
     server: FakeApiServer, package: str, watch_timeout: float
 ) -> None:
-    """When a load balancer routes a watch to an API server whose data has stopped updating, the informer should open
-    its next watch on a new connection, and so reach the healthy server within 75 s.
+    """When a watch stays silent because it reached the stale one of two load-balanced API servers, the informer should
+    retry on a new connection, so that the load balancer can pick the other server.
     """
     async with FakeApiServer([WIDGETS], bookmark_period=None) as frozen:
         create(frozen, "first")
@@ -295,11 +299,11 @@ async def test_watch_moves_away_from_a_stale_api_server(
 @pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("relist", [False, True])
-async def test_server_without_an_optional_kind_causes_no_deletions(
+async def test_crd_missing_from_one_api_server_causes_no_deletions(
     server: FakeApiServer, initial_list: Any, relist: bool
 ) -> None:
-    """When an informer has `optional=True` (its CRD may be absent) and a load balancer routes it for minutes to an API
-    server that lacks the resource, it should keep its cached objects and call no delete handler.
+    """When a load balancer temporarily routes requests to an API server that lacks a CRD, the informer should not treat
+    its cached objects as deleted, even if configured to tolerate a missing CRD (`optional=True`).
     """
     deleted: list[KubeObject] = []
     async with (
@@ -322,8 +326,8 @@ async def test_server_without_an_optional_kind_causes_no_deletions(
 
 
 async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiServer) -> None:
-    """When only the second of two load-balanced API servers serves the kind of an `optional=True` informer, the
-    informer should reach that server and cache its objects.
+    """When an informer tolerates a missing CRD (`optional=True`) and first reaches an API server that lacks it, the
+    informer should retry until the load balancer picks a server that has the CRD.
     """
     async with (
         FakeApiServer([CLUSTERS]) as older,

@@ -299,8 +299,8 @@ async def test_forbidden_list_fails_wait_for_sync_early(server: FakeApiServer, c
 
 
 async def test_one_forbidden_informer_fails_a_wait_without_timeout(server: FakeApiServer, client):
-    """When one informer keeps getting 403 and another 503, `factory.wait_for_sync()` without a timeout should raise a
-    SyncError that names both informers instead of waiting forever.
+    """When one of a factory's informers keeps getting 403, `wait_for_sync()` should raise even without a timeout,
+    because waiting cannot fix missing RBAC permissions. The error should name every informer that has not synced.
     """
     server.forbid(WIDGETS, "list")
     server.faults.add(match("list", CLUSTERS), faults.Answer(503, "later"), times=None)
@@ -354,9 +354,9 @@ async def test_exceeding_max_bad_prevents_the_sync(server: FakeApiServer, client
             await factory.wait_for_sync(timeout=60)
 
 
-async def test_wrap_is_applied_before_validation(server: FakeApiServer, client):
-    """When InformerFactory gets a `wrap` function, it should call the function once with each informer's
-    ApiListerWatcher, and validate the objects of the ListerWatcher that the function returns.
+async def test_factory_wraps_each_lister_watcher_once_and_still_validates(server: FakeApiServer, client):
+    """When a user gives InformerFactory a `wrap` function to decorate ListerWatchers, the factory should call it once
+    per informer. Objects that break the user's validation rules should still be detected.
     """
     server.create(WIDGETS, widget("a", timeout="1"))
     wrapped = []
@@ -462,9 +462,8 @@ async def test_metadata_only_rejects_checks_of_other_fields(check: Any) -> None:
 
 
 async def test_managed_fields_and_metadata_only_trim_objects() -> None:
-    """When an informer has `managed_fields=False`, it should drop managedFields, and with `metadata_only=True` it
-    should request PartialObjectMetadata. Requesting an existing informer with other values for these options should
-    raise ValueError.
+    """When an informer has `managed_fields=False`, it should drop managedFields from cached objects. With
+    `metadata_only=True`, it should ask the API server for PartialObjectMetadata.
     """
     managed = [{"manager": "a", "fieldsV1": {}}]
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:

@@ -96,7 +96,9 @@ async def test_only_adds_of_existing_objects_are_marked_initial():
 
 
 async def test_changes_raises_when_the_informer_crashes():
-    """When the informer crashes, it should raise an InformerError with that cause in a task that iterates `changes()`."""
+    """When the informer crashes while a task is iterating over `informer.changes()`, that task should get an
+    InformerError whose `__cause__` is the original exception.
+    """
     informer = SharedInformer(source("a"))
     crash_after(informer, 10)
 

@@ -157,7 +157,9 @@ async def test_cancelling_all_tasks_is_not_a_failure(host, caplog: pytest.LogCap
 
 
 async def test_cancelled_start_leaves_nothing_running(host) -> None:
-    """When `start()` is cancelled midway, it should leave no task running."""
+    """When the `start()` call of an informer or an informer factory is cancelled midway, no background task should be
+    left running.
+    """
     host, _ = host()
     starting = asyncio.create_task(host.start())
     await asyncio.sleep(0)

@@ -44,7 +44,9 @@ WRONG_CALLS = {
 
 @pytest.mark.parametrize("mistake", WRONG_CALLS)
 async def test_wrong_argument_types_of_informer_show_the_correct_form(mistake: str) -> None:
-    """When `factory.informer()` gets an argument of the wrong type, it should raise a TypeError that shows the fix."""
+    """When `factory.informer()` gets an argument of the wrong type, it should raise a TypeError that says what to pass
+    instead, such as "label_selector must be a string in kubectl's syntax".
+    """
     call, message = WRONG_CALLS[mistake]
     async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(TypeError, match=message):
@@ -67,9 +69,9 @@ async def test_namespace_pattern_is_rejected(pattern: str) -> None:
         assert server.requests == []
 
 
-async def test_sources_reject_wrong_argument_types_like_the_factory() -> None:
-    """When ApiListerWatcher gets a string instead of a Resource, or DegradedListerWatcher gets one check instead of a
-    list, the constructor should raise a TypeError that shows the correct call.
+async def test_lister_watcher_constructors_reject_wrong_argument_types() -> None:
+    """When a ListerWatcher is constructed with an argument of the wrong type, such as the string "pods.v1" instead of a
+    `Resource`, it should raise a TypeError that says what to write instead.
     """
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         with pytest.raises(TypeError, match=r"Resource.parse\("):
@@ -173,8 +175,8 @@ async def test_lister_rejects_a_dict_as_label_selector() -> None:
 
 
 async def test_wait_for_version_rejects_none() -> None:
-    """When `wait_for_version` gets None as the resourceVersion, which some DELETE responses lack, it should raise
-    ValueError.
+    """When `wait_for_version` is given None instead of a resourceVersion, it should raise ValueError. The mistake is
+    easy to make, because some DELETE responses have no resourceVersion.
     """
     async with SharedInformer(FakeListerWatcher(PODS)) as informer:
         with pytest.raises(ValueError, match="must be a string of decimal digits.*, not None"):

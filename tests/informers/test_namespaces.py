@@ -204,9 +204,8 @@ async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
 
 
 async def test_merged_changes_are_counted(server: FakeApiServer) -> None:
-    """When a multi-namespace informer merges queued updates for a slow consumer, it should increment
-    `informer_merged_changes_total`. The metric is labelled by namespace, and should keep working after the informer
-    stops watching its original namespaces.
+    """When a multi-namespace informer merges queued updates because a consumer is slow, it should count them in
+    `informer_merged_changes_total`, even after namespaces have been added and removed at runtime.
     """
     registry = CollectorRegistry()
     options = InformerOptions(max_backlog=3, registry=registry)
@@ -258,8 +257,8 @@ READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
 async def test_reads_in_other_threads_survive_concurrent_additions(
     factory: InformerFactory, read: Callable[..., object]
 ) -> None:
-    """When a factory gains an informer and an informer gains a namespace, a concurrent status read from another thread,
-    such as a readiness probe, should not raise.
+    """When another thread reads the state of a factory's informers, as a readiness probe does, adding an informer or a
+    watched namespace at the same moment should not make that read raise.
     """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
@@ -275,8 +274,8 @@ async def test_reads_in_other_threads_survive_concurrent_additions(
 
 
 async def test_wait_in_one_namespace_ignores_the_others(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When `wait_for_version` gets `namespace="a"`, or `wait_until` gets an object in namespace `a`, a multi-namespace
-    informer should wait only for the watch of that namespace.
+    """When a caller waits for a multi-namespace informer to reach a resourceVersion in one given namespace, the wait
+    should end once that namespace has caught up, even if the others have not.
     """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
@@ -314,8 +313,8 @@ async def test_removing_a_namespace_unblocks_waits_on_all_namespaces(
 
 
 async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServer, factory: InformerFactory) -> None:
-    """When `add_namespace` is waiting for a namespace that RBAC forbids, the informer should report its health as
-    `failing`, but the readiness probe should still return 200.
+    """When a synced informer is told to also watch a namespace that RBAC forbids, it should report its health as
+    `failing`, but the operator pod's readiness probe should still return 200.
     """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     assert readiness(informer)[0] == 503
@@ -334,8 +333,8 @@ async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServe
 async def test_one_namespace_of_invalid_objects_keeps_readiness(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When all objects in one namespace of a multi-namespace informer are invalid, the readiness probe should return
-    200 as long as another namespace has a valid object.
+    """When an informer watches two namespaces and every object in one fails validation, the operator pod's readiness
+    probe should still return 200, because the other namespace has a valid object.
     """
     for name in ("bad1", "bad2"):
         server.create(WIDGETS, widget("d", name, timeout="1"))
@@ -451,7 +450,9 @@ class GatedSource:
 
 @pytest.mark.parametrize("turns", range(5))
 async def test_cancelled_add_namespace_leaves_no_objects(server: FakeApiServer, turns: int) -> None:
-    """When `add_namespace` is cancelled just as the list arrives, it should keep no object of that namespace."""
+    """When `informer.add_namespace()` is cancelled just as the new namespace's initial LIST returns, the informer
+    should keep none of that namespace's objects in its cache.
+    """
     gate = asyncio.Event()
 
     def wrap(source: Any) -> Any:
@@ -708,11 +709,11 @@ async def test_wait_until_rejects_another_namespace(factory: InformerFactory) ->
     ("namespace", "labels", "expected"),
     [("a", "", True), ("a", "x=y", None), (["b", "a"], "x=y", None), ("b", "x=y", False)],
 )
-async def test_a_scale_is_not_rejected_for_its_labels(
+async def test_whether_a_scale_matches_a_label_selector_is_unknown(
     server: FakeApiServer, factory: InformerFactory, namespace: Any, labels: str, expected: bool | None
 ) -> None:
     """When `informer.selects` is asked whether a Scale subresource matches the informer's label selector, it should
-    return None (unknown), because a Scale has no labels. For a Scale in an unwatched namespace, it should return False.
+    return None for "unknown", because a Scale does not carry its parent's labels.
     """
     server.patch(WIDGETS, "a1", {"metadata": {"labels": {"x": "y"}}}, namespace="a")
     informer = factory.informer(WIDGETS, namespace=namespace, label_selector=labels)

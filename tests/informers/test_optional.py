@@ -93,8 +93,8 @@ async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
 async def test_kind_installed_during_an_outage_is_found_afterwards(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
-    """When the CRD of an `optional=True` informer is installed while the API server is unreachable, the informer should
-    report `failing` during the outage and cache the objects afterwards.
+    """When an informer is waiting for a missing CRD, and the CRD is installed while the API server is unreachable, the
+    informer should cache the new objects once the server is back.
     """
     informer = factory.informer(WIDGETS, optional=True)
     await informer.wait_for_sync()

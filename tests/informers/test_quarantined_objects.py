@@ -17,9 +17,9 @@ OBJECT = {"metadata": {"name": "x", "namespace": "a"}}
 
 
 @pytest.mark.parametrize("was_bad", [False, True])
-async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> None:
-    """When the reflector sends a LIST only to learn the server's resourceVersion, the returned object should neither
-    enter nor leave the quarantine of invalid objects, even if validating it would now give a different result.
+async def test_list_for_the_resource_version_does_not_change_object_validity(was_bad: bool) -> None:
+    """When the informer sends a LIST only to learn the server's current resourceVersion, the response should not change
+    which objects are quarantined as invalid.
     """
     keys = {"a/x"} if was_bad else set()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -33,9 +33,8 @@ async def test_a_version_check_leaves_the_quarantine_alone(was_bad: bool) -> Non
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])
 async def test_deleting_a_never_valid_object_triggers_a_collection_reconcile(how: str) -> None:
-    """When an always-invalid object is deleted or its namespace stops being watched, a reconciler for the whole
-    collection (`manager.singleton`) should run again. Event handlers should get no delete event, because they never got
-    an add.
+    """When an object that has never passed validation is deleted, a reconciler that watches the whole collection should
+    run again, even though event handlers get no delete event.
     """
     counts, changes = [], []
 
@@ -64,10 +63,9 @@ async def test_deleting_a_never_valid_object_triggers_a_collection_reconcile(how
     assert [type(change) for change in changes] == [Quarantined]
 
 
-async def test_deleting_a_never_valid_budget_resumes_predictions() -> None:
-    """When an always-invalid PDB is deleted from a pod's namespace, `BudgetIndex.verdict` should change its prediction
-    for that pod's eviction from "unknown" to "allowed". Until then, it cannot tell whether the unreadable PDB protects
-    the pod.
+async def test_eviction_is_predicted_as_allowed_once_an_invalid_pdb_is_deleted() -> None:
+    """When the only PDB in a namespace fails validation, the PDB cache should answer "unknown" to whether a pod there
+    can be evicted. Once that PDB is deleted, the answer should be "allowed".
     """
     pod = {"metadata": {"name": "p", "namespace": "a", "uid": "1", "labels": {}}, "status": {"phase": "Running"}}
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)

@@ -370,7 +370,9 @@ async def test_relist_does_not_interrupt_running_handlers():
 
 
 async def test_add_handler_and_relist_raise_during_shutdown():
-    """When a handler calls `add_handler` or `relist` during shutdown, it should raise InformerError and not hang."""
+    """When an event handler calls `add_handler` or `relist` while the informer is shutting down, the call should raise
+    InformerError instead of hanging.
+    """
     errors = []
 
     async def call_during_shutdown(_: KubeObject) -> None:
@@ -518,10 +520,9 @@ def test_defaults_use_a_list_without_resync_or_metrics():
     assert (options.initial_list, options.resync_period, options.registry) == ("list", None, None)
 
 
-async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
-    """When a single watch event arrives, it should reach its handler in the same number of event loop iterations
-    whether or not the informer's time slice has expired. The time slice limits how long the informer runs before
-    yielding to other tasks.
+async def test_yielding_to_other_tasks_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
+    """When a single watch event arrives just as the informer is due to yield to other asyncio tasks, the event should
+    still reach its handler without extra event loop iterations.
     """
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()
@@ -552,8 +553,8 @@ async def test_expired_time_slice_does_not_delay_a_single_event(monkeypatch: pyt
 
 
 def test_informer_reports_the_current_shard_and_resource_of_its_source():
-    """When the `shard` or `resource` attribute of a ListerWatcher changes after the informer was created,
-    `informer.shard` and `informer.resource` should return the new values.
+    """When the `resource` or `shard` of an informer's ListerWatcher changes, `informer.resource` and `informer.shard`
+    should return the new values. A shard is the subset of objects that one replica watches.
     """
     described = SimpleNamespace(resource=WIDGETS, shard=None)
     informer = SharedInformer(described)

@@ -23,9 +23,9 @@ async def test_wait_until_finds_an_object_outside_the_inherited_namespace():
     assert found.key == "b/x"
 
 
-async def test_a_version_check_does_not_look_like_an_empty_list():
-    """When the informer lists with `limit=1` only to learn the server's current resourceVersion, a user's override of
-    `DegradedListerWatcher.list` should still see the returned object instead of an empty page.
+async def test_list_override_sees_the_item_of_a_resource_version_probe():
+    """When a user's ListerWatcher subclass overrides `list`, `super().list()` should return the server's items, even
+    for a `limit=1` request that the informer sends only to learn the current resourceVersion.
     """
     pages = []
     bookmarks = [{"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": "1"}}}]

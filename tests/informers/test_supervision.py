@@ -202,7 +202,9 @@ async def test_handler_that_cancels_its_own_task_gets_later_events():
 
 
 async def test_spurious_cancelled_error_of_a_watch_is_retried():
-    """When a watch raises CancelledError although the informer was not cancelled, it should retry the watch."""
+    """When a watch raises CancelledError although nobody cancelled the informer, the informer should treat that as an
+    ordinary failure and watch again.
+    """
     harness = Harness()
     async with harness.informer:
         await harness.informer.wait_for_sync(timeout=10)
@@ -241,9 +243,9 @@ async def test_failing_quarantine_reminders_are_reported_and_resume(caplog: pyte
         assert [record for record in caplog.records if "bad still cannot be read" in record.getMessage()]
 
 
-async def test_cancelled_quarantine_reminders_resume(caplog: pytest.LogCaptureFixture):
-    """When other code cancels the background task that periodically logs still-invalid objects, the informer should
-    keep watching, and resume the periodic logging later.
+async def test_periodic_logging_of_invalid_objects_resumes_after_cancellation(caplog: pytest.LogCaptureFixture):
+    """When other code cancels an informer's background task for logging invalid objects periodically, the informer
+    should keep watching and resume that logging later.
     """
     harness = Harness()
     harness.create_invalid()
@@ -260,9 +262,9 @@ async def test_cancelled_quarantine_reminders_resume(caplog: pytest.LogCaptureFi
         assert [record for record in caplog.records if "bad still cannot be read" in record.getMessage()]
 
 
-async def test_cancelling_all_tasks_logs_no_reminder_failure(caplog: pytest.LogCaptureFixture):
-    """When a program cancels all its tasks at shutdown, starting with the task that periodically logs still-invalid
-    objects, the informer should not log that task as failed.
+async def test_cancelling_all_tasks_is_not_logged_as_a_background_task_failure(caplog: pytest.LogCaptureFixture):
+    """When a program cancels all asyncio tasks at shutdown, the informer should not report its background logging task
+    as failed, even if that task is cancelled first.
     """
     harness = Harness()
 
@@ -294,7 +296,9 @@ async def test_shutdown_of_a_handler_thread_fails_the_informer():
 
 
 async def test_failure_to_start_a_handler_thread_fails_the_informer():
-    """When the system has no thread left for a handler, the informer should fail."""
+    """When a handler is registered with `in_thread=True` and Python cannot start a thread for it, the informer should
+    stop and raise the "can't start new thread" error.
+    """
     harness = Harness()
     async with expect_failure(harness.informer) as error:
         harness.informer.add_handler(on_change=print, in_thread=True)

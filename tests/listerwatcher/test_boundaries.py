@@ -8,7 +8,7 @@ from tests.degraded.support import WIDGETS, Scripted
 from tests.listerwatcher.test_list_watch import scripted
 
 
-def test_silence_limit_grows_with_the_number_of_watches():
+def test_idle_timeout_grows_with_the_number_of_watches():
     """When a watch shares its client with 100 other watches, its idle timeout should be 20 s longer than that of a lone
     watch. This keeps idle watches from flooding the server with reconnections.
     """
@@ -22,9 +22,9 @@ def test_longest_watch_matches_the_threshold_of_the_stale_alert():
     assert timeouts.longest_watch(timeouts.WATCH) == 630
 
 
-async def test_single_unidentifiable_row_is_logged_without_a_count(caplog):
-    """When a custom list function returns exactly one item without a name, the warning of `ListWatch` should not end
-    with "and 0 more in this page".
+async def test_single_nameless_item_is_logged_without_a_count(caplog):
+    """When a custom list function returns exactly one item without a name, `ListWatch` should log one warning, without
+    a pointless "and 0 more in this page".
     """
     await scripted(None).list(ListOptions())
     (message,) = caplog.messages
@@ -32,9 +32,9 @@ async def test_single_unidentifiable_row_is_logged_without_a_count(caplog):
 
 
 @pytest.mark.parametrize(("name", "shown"), [("", str(WIDGETS)), ("shop", "shop")])
-async def test_error_about_repeated_pages_names_the_source(name, shown):
-    """When the server repeats a continue token, `paging.pages` should raise an ApiError that identifies the list by the
-    `name` argument, or by the resource if `name` is empty.
+async def test_repeated_continue_token_error_says_what_was_being_listed(name, shown):
+    """When the server repeats a continue token, pagination should fail with an ApiError that says what was being
+    listed: the resource, or a display name if the caller gave one.
     """
     source = Scripted(*[Page([], "1", "token")] * 2)
     with pytest.raises(ApiError, match=f"list {shown}: "):

@@ -290,8 +290,8 @@ async def test_unconvertible_object_is_quarantined_as_invalid(
 
 
 async def test_errors_reveal_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
-    """When a resource is marked `sensitive=True`, `ListWatch` should keep messages that may contain secrets out of its
-    logs and errors. This covers ERROR watch events and exceptions from a user's callback for extracting metadata.
+    """When a resource is marked as holding secrets (`sensitive=True`), `ListWatch` should not log or pass on error
+    messages from the server or from user callbacks, because they could quote a secret.
     """
     error = {"type": "ERROR", "object": {"code": 500, "message": "hunter2"}}
     source = scripted(
@@ -454,10 +454,9 @@ async def test_unsuitable_functions_are_rejected() -> None:
         await receive(ListWatch(HOSTS, table.list, table.list))
 
 
-async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest.LogCaptureFixture) -> None:
-    """When a custom ListerWatcher happens to have an attribute `in_cluster=False`, the log should still suggest
-    `kubectl patch` to fix its invalid objects. Many clients have such an attribute, and it does not mean that the
-    objects live outside Kubernetes.
+async def test_in_cluster_attribute_does_not_suppress_kubectl_advice(caplog: pytest.LogCaptureFixture) -> None:
+    """When a custom ListerWatcher returns an invalid object, the log should suggest a `kubectl patch` to repair it. An
+    `in_cluster=False` attribute on the ListerWatcher must not be mistaken for "these are not Kubernetes objects".
     """
     source = FakeListerWatcher(WIDGETS)
     source.in_cluster = False
@@ -471,8 +470,8 @@ async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest
 
 @pytest.mark.parametrize("other_label", ["fine", object(), "\ud800"], ids=["string", "object", "surrogate"])
 async def test_unencodable_object_makes_only_matching_lists_incomplete(other_label: object) -> None:
-    """When a custom `ListWatch` returns an object labelled `app=web` that cannot be encoded as JSON,
-    `lister.list(require_complete=True)` should raise IncompleteError for the selector `app=web`, but not for `app=db`.
+    """When an object labelled `app=web` is left out of the cache because it cannot be encoded as JSON, asking the
+    lister for a guaranteed complete list should fail for `app=web` but succeed for `app=db`.
     """
     row = host(spec=object())
     row["metadata"]["labels"] = {"app": "web", "other": other_label}

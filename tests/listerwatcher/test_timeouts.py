@@ -33,9 +33,9 @@ async def test_responses_just_within_the_timeout_are_accepted(
             assert informer.health.last_error is None
 
 
-async def test_timeout_error_names_request_timeout() -> None:
-    """When the server does not respond within the default 120 s, `health.last_error` should suggest raising
-    `request_timeout`.
+async def test_timeout_error_suggests_increasing_the_timeout() -> None:
+    """When an informer's first request to the API server times out, the error in `informer.health.last_error` should
+    suggest increasing the `request_timeout` option.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match(), faults.Delay(121))

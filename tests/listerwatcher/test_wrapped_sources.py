@@ -63,9 +63,8 @@ async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer
 
 
 async def test_watch_stays_open_when_a_wrapper_copies_its_options(server: FakeApiServer) -> None:
-    """When a user's ListerWatcher wrapper passes on a JSON copy of `WatchOptions`, the informer should still detect
-    that the watch is receiving data and not reconnect. All events here are for an unwatched namespace, so only the
-    traffic shows that the connection is alive.
+    """When a watch keeps receiving data, the informer should not close it as idle, even if a user's ListerWatcher
+    wrapper opened the watch with a copy of the informer's `WatchOptions`.
     """
     server.faults.add(match("watch"), faults.Script(*[faults.Wait(5), event("ADDED", widget())] * 6, End.STALL))
     options = InformerOptions(initial_list="auto")

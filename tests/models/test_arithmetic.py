@@ -12,7 +12,9 @@ from informer import Duration, Quantity
 
 @pytest.mark.parametrize("text", ["0s", "999µs", "1ms", "999.999ms", "1s", "59s", "1m0s", "59m0s", "1h0m0s", "-1µs"])
 def test_duration_at_a_unit_boundary_is_formatted_as_in_go(text):
-    """When a duration is at the boundary of a unit, it should be formatted as Go formats it."""
+    """When a Duration is just below or exactly at the next larger unit, such as "59s" or "1m0s", `str()` should format
+    it as Go does.
+    """
     assert str(Duration.parse(text)) == text
 
 
@@ -72,8 +74,8 @@ def test_quantity_converts_exactly_unless_it_is_huge():
 
 
 def test_quantity_as_the_right_operand_sets_the_notation():
-    """When the left operand is a plain number or a zero Quantity, the result should use the notation of the right
-    operand: `4096 - Quantity("1Ki")` is 3Ki.
+    """When a Quantity is subtracted from a plain number or added to `Quantity(0)`, the result should keep its notation:
+    `4096 - Quantity("1Ki")` prints as "3Ki", not "3072".
     """
     assert str(4096 - Quantity("1Ki")) == "3Ki"
     assert str(Quantity(0) + Quantity("1Ki")) == "1Ki"

@@ -22,7 +22,9 @@ def test_attrs_type_argument_is_validated():
 
 
 def test_attributes_after_init_false_are_read():
-    """When an attrs attribute has `init=False`, the attributes after it should still be read."""
+    """When JSON is decoded into an attrs class that has an `init=False` attribute, the decoder should skip that
+    attribute and still fill in those declared after it.
+    """
 
     @attrs.define
     class Spec:

@@ -111,7 +111,9 @@ def official():
 
 @pytest.mark.long
 def test_instances_share_nothing(official):
-    """When a V1Probe that `Reader` returned is modified, it should not affect any other V1Probe from that reader."""
+    """When several JSON objects are decoded into the official Kubernetes client's V1Probe class, modifying one of the
+    probes should not affect the others.
+    """
     reader = Reader(official.V1Probe, THINGS)
     first, second = (reader.read(thing({"exec": {"command": ["true"]}})) for _ in range(2))
     first.period_seconds = 5
@@ -123,8 +125,8 @@ def test_instances_share_nothing(official):
 
 @pytest.mark.long
 def test_subclass_gets_unshared_defaults_and_its_post_init(official):
-    """When `Reader` decodes into a user's subclass of V1ContainerPort, instances should not share a mutable default,
-    and the subclass's `model_post_init` should run.
+    """When JSON is decoded into a user's subclass of a pydantic-based Kubernetes client class, pydantic's usual rules
+    should hold: mutable defaults are copied for each instance, and `model_post_init` runs.
     """
 
     class Noted(official.V1ContainerPort):

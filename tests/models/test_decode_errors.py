@@ -126,15 +126,17 @@ RAW = json.dumps({"spec": {"a": 0, "l": [1, {"x": None}], "m": {"k/1": "v"}, "dr
     ],
 )
 def test_pydantic_error_yields_the_field_path(detail, path, value):
-    """When `problems_of` gets a pydantic error, it should report the error's `loc` as the field path, but only if that
-    location matches the object's JSON.
+    """When pydantic rejects a field of a Kubernetes object, the library's error report should give that field's path
+    and value. If pydantic's error location cannot be traced to a field, the report should give neither.
     """
     (problem,) = problems_of(PydanticLike(detail), RAW)
     assert (problem.path, problem.value) == (path, value)
 
 
-def test_each_pydantic_error_becomes_a_problem():
-    """When a pydantic error lists several invalid fields, `problems_of` should report each of them."""
+def test_every_field_that_pydantic_rejects_is_reported():
+    """When one pydantic error lists several invalid fields of an object, the library should report each field
+    separately.
+    """
     found = problems_of(
         PydanticLike({"loc": ("spec", "a"), "msg": "x", "type": "t"}, {"loc": ("spec", "l"), "msg": "y", "type": "t"}),
         RAW,
@@ -171,7 +173,9 @@ def noted(error: Exception, **attributes: object) -> Exception:
     ],
 )  # fmt: skip
 def test_cattrs_error_yields_the_field_path(error, found):
-    """When `problems_of` gets a cattrs error about a field of the object, it should report that field's path and value."""
+    """When cattrs rejects a field while decoding a Kubernetes object, the library should report that field's JSON path
+    and value.
+    """
     assert [(p.path, p.value) for p in problems_of(error, RAW)] == found
 
 
@@ -195,9 +199,9 @@ class Liar(Exception):
         (Liar(), "Liar"),
     ],
 )
-def test_any_other_exception_is_one_problem_without_a_path(error, reason):
-    """When decoding raises an exception that is not from msgspec, pydantic or cattrs, such as KeyError, `problems_of`
-    should report one error without a field path.
+def test_generic_exception_is_reported_without_a_field_path(error, reason):
+    """When decoding an object raises an ordinary exception such as KeyError, rather than a validation error, the
+    library should report one error without a field path.
     """
     (problem,) = problems_of(error, RAW)
     assert (problem.path, problem.value, problem.reason) == ((), "", reason)
@@ -220,9 +224,9 @@ class Range(msgspec.Struct):
         ('{"1":"a","x":"b"}', dict[int, str], "a key"),
     ],
 )
-def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
-    """When msgspec rejects a spec without naming one invalid value, the informer should not suggest its usual `kubectl
-    patch` to repair the object. Replacing the whole spec would also overwrite its valid values.
+def test_no_kubectl_patch_is_suggested_if_the_invalid_field_is_unknown(spec, wanted, why):
+    """When msgspec rejects a spec without saying which of its fields is wrong, the library should not suggest a
+    `kubectl patch` as a repair. Replacing the whole spec would overwrite valid fields too.
     """
     raw = f'{{"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -233,8 +237,8 @@ def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
 
 
 def test_invalid_top_level_field_name_does_not_dump_the_object():
-    """When msgspec rejects the name of a top-level field, the informer's error report should not quote the whole object
-    as the invalid value.
+    """When msgspec expects integer keys and rejects an object such as `{"password": 1}` for its top-level key, the
+    library should not quote the whole object as the invalid value.
     """
     raw = b'{"password": 1}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -243,8 +247,8 @@ def test_invalid_top_level_field_name_does_not_dump_the_object():
 
 
 def test_unresolvable_inner_path_reports_the_outer_map():
-    """When a msgspec error points into a nested map that the object does not contain, the informer's error report
-    should name the enclosing map as the invalid field.
+    """When the path in a msgspec error can be followed through an object's JSON only as far as an outer map, the
+    library should report that map as the invalid field.
     """
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -253,8 +257,8 @@ def test_unresolvable_inner_path_reports_the_outer_map():
 
 
 def test_error_about_an_absent_field_is_reported_without_a_path():
-    """When a msgspec type error names a field that the object does not have, the informer's error report should quote
-    msgspec's message but give no field path of its own.
+    """When msgspec was given different JSON than the stored object and rejects a field that the stored object lacks,
+    the library should report msgspec's message as an error of the whole object.
     """
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))
@@ -267,8 +271,8 @@ def test_error_about_an_absent_field_is_reported_without_a_path():
 @pytest.mark.parametrize("only_spec", [True, False])
 @pytest.mark.parametrize("content", [{}, {"domain": 1}], ids=str)
 def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only_spec, content):
-    """When a user's `decode=` function validates only the spec, so that its error names `domain` instead of
-    `spec.domain`, no kubectl patch should be suggested, because it would set the wrong field.
+    """When a user's `decode=` function validates only the spec and rejects `domain`, the library should not suggest a
+    `kubectl patch` as a repair. That patch would set a top-level `domain` instead of `spec.domain`.
     """
     model = make(library, domain=(str, REQUIRED))
 
@@ -285,9 +289,8 @@ def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only
 
 @pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
 def test_ambiguous_error_path_causes_one_extra_decode_that_also_fails(others, expected_calls):
-    """When an error from a user's `decode=` function could refer to `size` or `spec.size`, the informer should call the
-    function once more to find out which. The input of that extra call should still be invalid, so that no made-up
-    object gets decoded.
+    """When an error from a user's `decode=` function could mean `size` or `spec.size`, the library should find out
+    which by retrying once with another invalid `size`. A valid value could trigger the function's side effects.
     """
     model = msgspec.defstruct("Sized", [("size", int, 0)])
     calls, decoded = [], []

@@ -56,9 +56,9 @@ def test_msgspec_error_reports_field_and_expected_type_only_if_known(hint, value
 
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
-def test_error_without_a_type_infers_it_from_the_value(value, expected):
-    """When msgspec rejects a string without naming the expected type, the informer's error report should assume that
-    the field takes a string. For a rejected number or list, the report should name no type.
+def test_rejected_string_is_assumed_to_need_another_string(value, expected):
+    """When msgspec rejects a string value without complaining about its type, the library should report that the
+    corrected value must be a string too.
     """
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())
@@ -67,9 +67,9 @@ def test_error_without_a_type_infers_it_from_the_value(value, expected):
 
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("path", ["$.other[...]", "$.other", "$ odd"])
-def test_msgspec_path_outside_the_object_is_dropped(path, again):
-    """When a user's `decode=` function raises a msgspec error about a path that the object lacks, the informer should
-    report only the exception's type and message, without blaming a field.
+def test_bogus_msgspec_path_is_reported_as_an_error_of_the_whole_object(path, again):
+    """When a user's `decode=` function raises a msgspec error with a malformed or nonexistent field path, the library
+    should report the exception as an error of the whole object.
     """
 
     def decode(_: bytes) -> None:
@@ -80,8 +80,8 @@ def test_msgspec_path_outside_the_object_is_dropped(path, again):
 
 
 def test_exception_in_decode_names_its_line():
-    """When a `decode=` function raises an exception such as KeyError, the reported reason should name the source line,
-    provided that the exception has a traceback.
+    """When a user's `decode=` function crashes with a KeyError, the library should report the exception together with
+    the file and line that raised it.
     """
     (problem,) = decoded(lambda raw: json.loads(raw)["size"], {})
     assert problem.reason.startswith("KeyError: 'size' (raised at test_decoder_messages.py:")
@@ -106,9 +106,9 @@ def test_pydantic_error_is_reported_with_the_expected_json_types():
     assert {one.path_text for one in pydantic_problems(int | bool, {"it": [1]})} == {"it"}
 
 
-def test_key_rejected_by_pydantic_has_no_fix_command():
-    """When pydantic rejects a map key or an unknown field name, the informer should not suggest its usual `kubectl
-    patch` to repair the object, because no new value would help.
+def test_no_kubectl_patch_is_suggested_for_a_key_that_pydantic_rejects():
+    """When pydantic rejects a map key or an unknown field name, the library should not advise setting a new value with
+    `kubectl patch`, because the name itself is wrong.
     """
     assert summary(*pydantic_problems(dict[int, int], {"it": {"a": 1}}))[::2] == ("it.a", True)
     assert summary(*pydantic_problems(int, {"it": 1, "other": 1}, extra="forbid"))[::2] == ("other", True)

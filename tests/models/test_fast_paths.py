@@ -39,8 +39,8 @@ def is_fast(monkeypatch):
 
 @each_library
 def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
-    """When an object is decoded into a model class three times, only the first decode should be slow. It learns the
-    JSON field names, so the other two can use fast, generated code.
+    """When the same object is decoded into a typed class three times, the decoder should use its slow path only the
+    first time, to learn the JSON field names.
     """
     item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
     model = make(
@@ -74,17 +74,17 @@ def test_duration_in_a_tuple_takes_the_fast_path(is_fast):
 
 
 def test_fast_decoding_prefers_the_plain_camel_case_name(is_fast):
-    """When objects spell a model's `pod_ip` field in several ways, decoding should be fast for only one spelling. That
-    is the first one seen, `podIP`, until an object has the plain camelCase `podIp`.
+    """When objects spell the attribute `pod_ip` as both `podIP` and `podIp`, the decoder should end up optimized for
+    the plain camelCase `podIp`, even if `podIP` came first.
     """
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
     assert [is_fast(reader, {key: "a"}) for key in keys] == [False, True, False, True, False, True, False]
 
 
-def test_remembered_spellings_are_bounded():
-    """When objects use many JSON names for one attribute (`pod_ip`, `pod__ip` and so on), `Reader` should remember only
-    four of the names.
+def test_decoder_caches_at_most_four_json_names_per_attribute():
+    """When objects use many JSON names for one attribute (`pod_ip`, `pod__ip` and so on), the decoder should cache only
+    four of those names, so that its memory use stays bounded.
     """
     model = make("attrs", pod_ip=(str, ""))
     reader = Reader(model, THINGS)
@@ -104,9 +104,8 @@ def test_remembered_spellings_are_bounded():
     ],
 )
 def test_too_many_undeclared_fields_prevent_fast_decoding(library, keys, fast, is_fast):
-    """When an object has more than MAX_IGNORED_KEYS fields unknown to its model class, repeated decoding should not
-    switch to fast, generated code as it normally does. An unknown field with a quote in its name should have the same
-    effect.
+    """When an object has more than MAX_IGNORED_KEYS fields that its Python class does not declare, the decoder should
+    stay on its slow path instead of caching all those field names.
     """
     reader = Reader(make(library, size=(int, 0)), THINGS)
     assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
@@ -138,8 +137,8 @@ def test_decoding_code_is_not_regenerated_for_known_field_names(monkeypatch):
 
 
 def test_client_class_is_decoded_fast_from_the_first_object(is_fast):
-    """When objects are decoded into a Kubernetes client class such as V1Toleration, fast, generated code should handle
-    the very first object, even if that object has an unknown field.
+    """When JSON is decoded into a Kubernetes client class such as V1Toleration, the decoder should need no slow warm-up
+    on the first object, even if that object has an unknown field.
     """
     from kubernetes_asyncio.client import V1Toleration
 

@@ -139,8 +139,8 @@ def test_error_names_the_first_invalid_field_or_the_root():
     ],
 )
 def test_constructor_error_gives_its_message_or_its_line(error, reason):
-    """When a model's `__post_init__` raises `ValueError("too big")`, the reported reason should be "too big". For other
-    exceptions, such as KeyError, the reason should include the file and line that raised.
+    """When a dataclass's `__post_init__` raises `ValueError("too big")`, decoding should fail with that message. For a
+    likely bug, such as a KeyError, the error should also give the file and line.
     """
 
     @dataclasses.dataclass
@@ -211,7 +211,9 @@ def test_value_has_exactly_the_hinted_type(hint, value, expected):
 
 
 def test_timestamp_without_a_time_zone_is_invalid():
-    """When a timestamp has no time zone, it should be invalid, as in Go."""
+    """When a JSON timestamp without a time zone is decoded into a `datetime` attribute, the decoder should reject it,
+    as Go does.
+    """
     assert named(holder(datetime), {"it": "2030-01-02T00:00:00"}) == [("it", '"2030-01-02T00:00:00"')]
 
 
@@ -242,8 +244,8 @@ def test_raw_json_does_not_keep_the_object():
     ],
 )
 def test_hint_rejected_by_msgspec_names_the_attribute(hint, why):
-    """When a model has a type hint that msgspec does not support, such as a `pattern` constraint on a list, `Reader`
-    should raise a TypeError that names the attribute.
+    """When a class has a type hint that msgspec does not support, such as a `pattern` constraint on a list, creating a
+    decoder for the class should raise a TypeError that names the attribute.
     """
     with pytest.raises(TypeError, match=rf"Thing\.it cannot be read from JSON: .*{why}"):
         Reader(holder(hint), THINGS)
@@ -315,9 +317,9 @@ def test_tag_selects_the_class():
     assert named(holder(cat | dog), {"it": {"type": "cat"}}) == [("it.lives", "")]
 
 
-def test_ambiguous_tag_selects_the_first_matching_branch():
-    """When two classes of a union accept the same `type` value, or the union includes a dict, `Reader` should use the
-    first member of the union that accepts the object.
+def test_ambiguous_union_is_decoded_as_the_first_matching_class():
+    """When a field is typed as a union of two classes and its JSON value, such as `{"type": "b"}`, fits both, the
+    decoder should choose the first class.
     """
     first, second = pet(Literal["a", "b"]), pet(Literal["b"])
     assert read(holder(first | second), {"it": {"type": "b"}}).it == first(type="b")
@@ -362,9 +364,8 @@ def test_union_with_one_class_needs_no_discriminator_in_the_json():
     ],
 )
 def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, expected):
-    """When an attrs converter has no type hints, decoding should find out by trial whether it takes the field's
-    declared type or the raw JSON value. For example, `b64decode` on a bytes field gets the base64 string, not bytes
-    that are already decoded.
+    """When an attrs converter has no type hints, the decoder should pass it the raw or the decoded JSON value,
+    whichever works. For example, `b64decode` on a bytes field gets the raw base64 string.
     """
     assert read(converted(hint, converter), {"it": value}).it == expected
 
@@ -398,10 +399,9 @@ def test_converter_with_extra_arguments_gets_validated_values():
 
 
 @needs_converter_class
-def test_converter_is_not_tried_without_its_instance():
-    """When an object is decoded into a class with an `attrs.Converter(takes_self=True)`, the converter should always
-    get both the value and the instance. Decoding probes other unannotated converters by calling them with the value
-    alone.
+def test_takes_self_converter_always_gets_the_instance():
+    """When JSON is decoded into a class with an `attrs.Converter(takes_self=True)`, every call to the converter should
+    pass both the value and the instance.
     """
     calls = []
     model = converted(int, attrs.Converter(lambda *arguments: calls.append(len(arguments)), takes_self=True))
@@ -465,17 +465,17 @@ def test_non_null_spelling_wins_over_a_null_one():
 
 
 def test_ambiguous_key_does_not_break_later_reads():
-    """When the JSON field `podIP` matches two attributes, `pod_ip` and `podip`, `Reader` should still read later
-    objects correctly.
+    """When one object's `podIP` could mean either of the attributes `pod_ip` and `podip`, the ambiguity should not
+    corrupt the decoder's cache of field names: the next object's `podIp` should still fill `pod_ip`.
     """
     reader = Reader(make("attrs", pod_ip=(str, ""), podip=(str, "")), THINGS)
     reader.read(thing({"podIP": "a"}))
     assert reader.read(thing({"podIp": "b"})).pod_ip == "b"
 
 
-def test_type_meta_is_added_only_where_declared():
-    """When a LIST item without `kind` is decoded into a class that does not declare `kind`, the informer should not
-    fill that field in. Nor should it for a generated Kubernetes client class.
+def test_kind_is_not_added_to_client_classes_or_as_a_pydantic_extra():
+    """When a LIST item has no `kind`, the decoder should leave `kind` as None in a generated Kubernetes client class,
+    and should not add it to a pydantic model as an extra field.
     """
     pydantic = pytest.importorskip("pydantic")
     pods = Resource.parse("pods.v1")
@@ -520,8 +520,8 @@ def test_numeric_constraint_on_a_collection_is_rejected(hint):
 
 @each_library
 def test_metadata_only_model_gets_the_real_kind(library):
-    """When `metadata_only=True` is set, a model should get the resource's kind instead of PartialObjectMetadata, and a
-    model that requires a field outside the metadata should be rejected.
+    """When a metadata-only response is decoded into a typed class, the `kind` attribute should hold the resource's real
+    kind instead of "PartialObjectMetadata".
     """
     model = make(library, kind=(str, REQUIRED), metadata=(Metadata, REQUIRED), spec=(dict | None, None))
     partial = KubeObject(b'{"kind":"PartialObjectMetadata","metadata":{}}', "a", "shop")

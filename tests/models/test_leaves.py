@@ -109,8 +109,8 @@ def test_map_with_duration_keys_accepts_null_and_reports_original_keys(library):
 @each_leaf
 @pytest.mark.parametrize("call", ["patch", "apply"])
 async def test_types_like_duration_are_written_as_strings_in_containers_too(server, library, cls, text, other, call):
-    """When a reconciler patches or applies values of a type such as Duration, the server should store them as strings,
-    including inside lists, tuples and map keys. A map key that is already stored should keep its original spelling.
+    """When a reconciler patches or applies a parsed value such as `Duration.parse("10m")`, the value should reach the
+    server as a string, even inside a list or tuple or as a map key.
     """
     new = cls.parse(other)
 
@@ -135,8 +135,8 @@ async def test_string_keys_are_not_normalized(server):
 
 
 async def test_patch_can_rename_a_key_to_its_canonical_form(server):
-    """When a patch has the plain dict `{"10m0s": 2, "10m": None}` for a map with Duration keys, it should rename the
-    entry, although both keys denote the same duration.
+    """When a reconciler patches a `dict[Duration, int]` field with `{"10m0s": 2, "10m": None}`, `Context.patch` should
+    add the first key and remove the second, although both mean ten minutes.
     """
     limits = make("pydantic", "Limits", size=(int, 0))
     spec = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
@@ -187,8 +187,8 @@ def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
 
 @pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
 def test_pydantic_dataclass_with_nested_duration_is_decoded_by_pydantic(hint, value):
-    """When a pydantic dataclass has a Duration inside a tuple or as a dict key, the informer should let pydantic decode
-    the whole class. The test detects this with a separate timedelta field, which must accept pydantic's format "PT60S".
+    """When a pydantic dataclass uses this library's Duration type in a tuple or as a dict key, its other fields should
+    still be decoded by pydantic's rules, such as "PT60S" for one minute.
     """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))

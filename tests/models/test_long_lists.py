@@ -20,8 +20,8 @@ def rules(library: str, **hints: type) -> type:
 @pytest.mark.parametrize("count", [100, 101])
 @pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])
 async def test_changing_every_item_keeps_undeclared_fields(server, library, count, step):
-    """When every item of a long list is changed and written back, in the same or in reverse order, each item should
-    keep its stored field that the model does not declare.
+    """When a long list is decoded into a class that lacks the items' `note` field, and a reconciler edits every item,
+    `Context.patch` should keep each item's `note`, even if the list was also reversed.
     """
     stored = [{"host": f"h{n}", "port": 80, "weight": 1, "note": n} for n in range(count)]
 
@@ -40,17 +40,15 @@ def grid(**more: object) -> list[dict[str, object]]:
 
 
 def test_edited_items_without_a_distinctive_value_are_matched_by_index():
-    """When every item of a long list is edited and no single value identifies an item, each item should be matched to
-    the stored item at the same index. Patches use this matching to preserve fields that the item's Python class does
-    not declare.
+    """When a long list is diffed to build a patch, and every item was edited and has no unique value such as a name,
+    the diff should match old and new items by index.
     """
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
-async def test_reordering_lookalike_items_warns_of_lost_fields(server, caplog):
-    """When a reconciler edits and reverses a long list of lookalike items, `Context.patch` should warn that it drops
-    fields unknown to the items' Python class. It cannot tell which item those fields belong to, and should not attach
-    them to the wrong one.
+async def test_reordering_unidentifiable_items_warns_of_lost_fields(server, caplog):
+    """When a reconciler edits and reverses a long list of items without unique values, `Context.patch` should warn that
+    it drops fields that their class does not declare. Guessing could attach those fields to the wrong items.
     """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 
@@ -70,8 +68,8 @@ async def test_reordering_lookalike_items_warns_of_lost_fields(server, caplog):
 
 
 def test_coincidental_value_does_not_pair_unrelated_items():
-    """When a reversed and renumbered list is compared with its stored version, two different items should not be
-    matched merely because one now has the other's old sequence number.
+    """When a reordered list is diffed to build a patch, the diff should not mistake one item for another merely because
+    both happen to have the same value in one field.
     """
     old = [rule | {"order": n} for n, rule in enumerate(grid())]
     new = [rule | {"order": (n + 100) % 343} for n, rule in enumerate(grid()[::-1])]
@@ -79,8 +77,8 @@ def test_coincidental_value_does_not_pair_unrelated_items():
 
 
 def test_same_index_and_one_unique_value_identify_an_edited_item():
-    """When an edited list is compared with its stored version, items should be matched if they share their index and
-    one unique value, such as a hostname. This holds even if every other field has changed.
+    """When a list is diffed to build a patch, an item that kept its index and its unique hostname should count as the
+    same item, even if all its other fields changed.
     """
     old = [{"host": f"h{n}", "a": n % 2, "b": n % 2} for n in range(400)]
     new = [{"host": f"h{n}", "a": 1 - n % 2, "b": 1 - n % 2} for n in range(400)]
@@ -88,8 +86,8 @@ def test_same_index_and_one_unique_value_identify_an_edited_item():
 
 
 def test_matching_edited_items_to_stored_items_takes_linear_time(monkeypatch):
-    """When a 3,000-item list is reversed and one field of every item is edited, matching the items to their stored
-    versions should average at most three comparisons per item.
+    """When a 3,000-item list is reversed and every item is edited, diffing the old and new lists to build a patch
+    should take at most three comparisons per item on average.
     """
     scores = []
     score = list_items._Score

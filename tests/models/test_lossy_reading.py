@@ -33,9 +33,8 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
 async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
-    """When a model class sorts a list during decoding, patching or applying that list should keep fields unknown to the
-    class with their original items. This holds even if the decoded items differ only in whether an optional field is
-    None.
+    """When a user's class sorts a list during decoding, a later patch or apply should not mix up the stored fields of
+    nearly identical items, such as `Rule(limit=1)` and `Rule(limit=None)`.
     """
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
@@ -46,8 +45,8 @@ async def test_sorted_items_differing_only_by_none_keep_their_fields(server, lib
 
 @each_call
 async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
-    """When one item of a stored list omits a field and another spells out its default value, a patch or apply that
-    appends an item should leave both unchanged. The two items look identical once decoded.
+    """When a reconciler appends to a list whose item class defaults to `limit=5`, the patch or apply should leave
+    existing items as stored: an omitted `limit` stays omitted, and an explicit `limit: 5` stays explicit.
     """
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]

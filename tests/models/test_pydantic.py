@@ -68,7 +68,9 @@ seen = pydantic.AfterValidator(lambda value: f"seen {value}")
     ],
 )
 def test_null_or_absent_field_gets_its_default(hint, default, value, expected):
-    """When a field is null or absent, it should get its default, or None if it has none and allows None."""
+    """When JSON is decoded into a pydantic model, a null or absent field should get its default. A nullable field
+    without a default should become None.
+    """
     assert read(model(hint, default), value).it == expected
 
 
@@ -82,7 +84,9 @@ def test_null_root_model_list_is_empty():
 
 @pytest.mark.parametrize(("hint", "value"), [(int, None), (Cat, None), (pydantic.Json[int | None], None)])
 def test_null_required_field_is_reported_as_missing(hint, value):
-    """When a required field of a pydantic model is null, it should be reported as "required and missing"."""
+    """When an object's JSON has null for a required field of a pydantic model, decoding should fail with the error
+    "required and missing".
+    """
     (problem,) = problems(model(hint), {"it": value})
     assert (problem.path_text, problem.value, problem.reason) == ("it", "null", "required and missing")
 
@@ -117,15 +121,17 @@ def test_alias_path_tolerates_null_siblings_and_parents():
 
 
 def test_alias_with_a_quote_is_read():
-    """When a pydantic field's alias contains a double quote, its value should be read, and null should give the
-    default.
+    """When a pydantic field's alias contains a double quote, such as `a"b`, the decoder should handle the JSON field of
+    that name like any other.
     """
     quoted = model(int, pydantic.Field(4, alias='a"b'))
     assert (read(quoted, {'a"b': 1}).it, read(quoted, {'a"b': None}).it) == (1, 4)
 
 
-def test_null_is_absent_when_validating_by_name_only():
-    """When a pydantic model ignores its aliases (`validate_by_alias=False`), a null field should still get its default."""
+def test_null_field_gets_its_default_when_aliases_are_disabled():
+    """When JSON is decoded into a pydantic model, a null field should get its default, even if the model looks the
+    field up by attribute name instead of by alias (`validate_by_alias=False`).
+    """
     by_name = model(int, pydantic.Field(4, alias="other"), validate_by_alias=False, validate_by_name=True)
     assert read(by_name, {"it": None}).it == 4
 
@@ -246,7 +252,9 @@ def test_timedelta_warns_unless_a_validator_parses_it(caplog):
 
 
 def test_python_mode_preserves_metadata_and_duration():
-    """When pydantic validates or dumps in Python mode, it should leave Metadata and Duration values unconverted."""
+    """When a pydantic model uses this library's `Metadata` or `Duration` type, the values should stay Python objects:
+    the constructor keeps a given Metadata instance, and `model_dump()` returns a timedelta rather than a string.
+    """
     metadata = Metadata(name="a")
     assert model(Metadata)(it=metadata).it is metadata
     assert model(Duration)(it="1m").model_dump() == {"it": timedelta(minutes=1)}
@@ -284,9 +292,8 @@ class Plain:
     ],
 )
 def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
-    """When a pydantic dataclass uses a feature such as an alias, the informer should leave decoding to pydantic, which
-    matches field names exactly. The informer decodes simpler pydantic dataclasses itself, and then `NAME` also matches
-    the attribute `name`.
+    """When a pydantic dataclass uses a feature that only pydantic can decode, such as an alias, field names should
+    become case-sensitive: the JSON key `NAME` no longer fills the attribute `name`.
     """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
@@ -322,8 +329,8 @@ def test_generic_dataclass_enforces_its_type_arguments():
 
 @pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
 def test_aliased_field_gets_its_default_for_null_under_its_python_name(setting):
-    """When a pydantic model accepts attribute names as well as aliases, null under the attribute's name should give the
-    field its default.
+    """When JSON is decoded into a pydantic model with `populate_by_name=True`, a null field should count as absent and
+    get its default, even if the JSON uses the field's Python name instead of its alias.
     """
     assert read(model(int, pydantic.Field(4, alias="other"), **{setting: True}), {"it": None}).it == 4
 
@@ -339,9 +346,9 @@ def test_non_strict_alias_path_field_is_coerced():
     assert read(pydantic.create_model("Spec", size=(int, size)), {"disk": {"size": "5"}}).size == 5
 
 
-def test_aliased_snake_case_dataclass_is_read_by_pydantic():
-    """When a nested pydantic dataclass gives its snake_case field an alias, the informer should leave decoding to
-    pydantic. The alias should work, as should `Field(strict=False)` on a field of the enclosing dataclass.
+def test_nested_pydantic_dataclasses_honour_their_field_options():
+    """When JSON is decoded into nested pydantic dataclasses, their `Field` options should take effect: `alias="host"`
+    fills the attribute `node_name` from `host`, and `strict=False` accepts "5" as an int.
     """
 
     @pydantic.dataclasses.dataclass
@@ -378,8 +385,8 @@ def test_self_referential_union_alias_can_be_decoded():
 
 
 def test_absent_field_below_a_wrap_validator_is_none():
-    """When a nested model has a WrapValidator that swallows errors, its absent `int | None` field should be read as
-    None, instead of causing an error that discards the nested model.
+    """When JSON omits an `int | None` field that has no default, the decoder should set the field to None, even in a
+    nested pydantic model whose WrapValidator swallows validation errors.
     """
 
     def or_none(value, handler):

@@ -17,9 +17,9 @@ from tests.models.writing import reconciled, written_back, written_spec
 pydantic = pytest.importorskip("pydantic")
 
 
-async def test_equal_dict_in_place_of_an_instance_keeps_the_value(server):
-    """When the caller replaces the pydantic instance in `spec.disk` with an equal dict and changes `spec.replicas`, the
-    patch should change only `replicas`.
+async def test_replacing_a_pydantic_instance_with_an_equal_dict_changes_nothing(server):
+    """When a reconciler replaces a pydantic instance in an object's spec with a plain dict of the same content,
+    `Context.patch` should leave that field unchanged on the server.
     """
     disk = make("pydantic", size=(int, 0))
     spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
@@ -76,10 +76,9 @@ async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
     assert found == {"key": "Yw==", "old": ["YQ==", "Yg=="]}
 
 
-async def test_patching_secret_bytes_needs_a_serializer_without_an_informer_model(server):
-    """When a controller works with untyped objects and passes `Context.patch` a pydantic instance containing
-    `SecretBytes`, the call should raise TypeError instead of sending asterisks. With a serializer that returns the real
-    value, the patch should succeed.
+async def test_patch_raises_instead_of_sending_secret_bytes_as_asterisks(server):
+    """When `Context.patch` is given a pydantic instance with a `SecretBytes` field, it should raise TypeError instead
+    of sending asterisks. With a serializer that returns the real value, the patch should succeed.
     """
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
     with pytest.raises(TypeError, match="serializes a secret as asterisks"):
@@ -162,7 +161,9 @@ async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
 
 
 async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
-    """When a plain timedelta is assigned to a `Duration` attribute, it should be written in Go's format."""
+    """When a reconciler assigns `timedelta(minutes=10)` to a pydantic model's `Duration` field, `Context.patch` should
+    send it to the server in Go's format, as "10m0s".
+    """
     spec = make("pydantic", wait=(Duration, REQUIRED))
     found = await written_back(server, spec, {"wait": "1m"}, lambda spec: setattr(spec, "wait", timedelta(minutes=10)))
     assert found == {"wait": "10m0s"}
@@ -170,8 +171,8 @@ async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
 
 @pytest.mark.parametrize("key", [1, Enum("Tier", {"FIRST": "1"}).FIRST, Quantity(1)], ids=repr)
 async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
-    """When a patch puts `Disk(size=2)` into a map with non-string keys, such as `dict[int, Disk]`, it should change
-    only `size`. The defaults of Disk's other fields should not overwrite stored values.
+    """When a reconciler replaces a map entry with a pydantic instance that sets only `size`, `Context.patch` should
+    keep the entry's other stored fields, even if the map's Python keys are not strings.
     """
     disk = make("pydantic", size=(int, 0), zone=(str, ""))
     spec = make("pydantic", disks=(dict[type(key), disk], REQUIRED))
@@ -205,9 +206,8 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("is_assigned", [True, False])
 async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
-    """When a caller builds a pydantic spec from defaults and assigns `spec.ingress.tls.enabled = False`,
-    `Context.patch` should write False, although that equals the default. Without the assignment, the server should keep
-    its `true`.
+    """When a reconciler builds a pydantic spec from defaults and explicitly assigns `spec.ingress.tls.enabled = False`,
+    `Context.patch` should write that value, even though False is also the default.
     """
     tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
     ingress = make("pydantic", "Ingress", tls=(tls, tls()))
@@ -221,10 +221,9 @@ async def test_assignment_inside_a_default_instance_is_written(server, is_assign
 
 
 @pytest.mark.parametrize("in_config", [True, False])
-async def test_unset_default_that_validation_converts_keeps_the_stored_value(server, in_config):
-    """When pydantic's `validate_default=True` converts an unset field's default, such as "10m" to a Duration,
-    `Context.patch` should leave that field unchanged on the server. An explicit edit such as `spec.data.size = 2`
-    should still be written.
+async def test_validated_defaults_do_not_overwrite_stored_values(server, in_config):
+    """When a reconciler leaves a pydantic field unset, `Context.patch` should keep the server's value, even if
+    `validate_default=True` has converted the field's default to another type.
     """
     disk = make("pydantic", "Disk", size=(int, 0))
     options = {} if in_config else {"validate_default": True}

@@ -106,8 +106,8 @@ def test_related_field_names_are_not_typos(library, attribute, key, caplog):
 
 @each_kind
 def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog):
-    """When a model class declares `header` and an object has had that field, decoding a later object with only `leader`
-    should not warn that `header` may be a typo.
+    """When a class attribute has already matched a JSON field in one object, the decoder should not report the
+    attribute as a possible typo just because a later object has a similarly named field.
     """
     model = spec_class(library, header=(str, ""))
     read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
@@ -117,10 +117,9 @@ def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog
 
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
-def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
-    """When a model class declares `header` and one object has exactly that field, a later object with `leader` should
-    not cause a warning that `header` may be a typo. An exact match is decoded by separate, faster code, which must also
-    record the field as seen.
+def test_exactly_matching_object_prevents_later_typo_warnings(library, caplog):
+    """When the first object has exactly the fields that its Python class declares, the decoder should not report an
+    attribute as a possible typo just because a later object has a similarly named field.
     """
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
@@ -128,8 +127,8 @@ def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
 
 @pytest.mark.parametrize("mode", ["before", "wrap"])
 def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
-    """When a pydantic model has a validator that could rename fields, `Reader` should not warn that the attribute
-    `referrer` resembles the JSON field `referer`. It should still warn about `Referrer`, which differs only in case.
+    """When a pydantic model's validator renames the JSON field `referer` to match the attribute `referrer`, the decoder
+    should not warn that the two similar names may be a typo.
     """
     pydantic = pytest.importorskip("pydantic")
 
@@ -180,9 +179,8 @@ async def test_typo_in_a_required_attribute_offers_no_fix_command(server, librar
     ],
 )
 def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
-    """When a model class requires `replica` but an object has `replicas`, decoding should fail with an error that
-    mentions the similar name. The error should not suggest the usual `kubectl patch` repair, because the typo may be in
-    the class.
+    """When a typed class requires `replica` but an object has `replicas`, decoding should fail with an error that
+    points out the similar name.
     """
     (problem,) = problems(spec_class(library, **{attribute: (int, REQUIRED)}), {key: 1})
     assert problem.reason == "required and missing" + f"; the object has the similar key {key!r}" * is_named
@@ -201,10 +199,9 @@ def test_no_typo_hint_if_both_names_are_declared_or_the_field_is_null(library):
 
 
 @each_kind
-def test_typo_in_one_object_keeps_its_fix_command(library):
-    """When an object misspells the required field `domain` as `domian`, the informer should suggest a `kubectl patch`
-    to repair it if an earlier object had `domain`. That shows that the typo is in the object and not in the model
-    class.
+def test_kubectl_patch_is_suggested_if_only_one_object_has_the_typo(library):
+    """When one object spells the required field `domain` correctly and a later one has `domian`, the library should
+    suggest repairing the later object with kubectl. The first object proves that the Python class is right.
     """
     reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
     with pytest.raises(UnfitError) as caught:
@@ -252,9 +249,9 @@ async def test_key_without_hyphens_takes_precedence(server, library, key):
 
 @derived_keys
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_hyphens_are_written_back(server, library, call):
-    """When the attribute `monitor_delay` was read from the JSON field `monitor-delay`, a new value should be written to
-    `monitor-delay`, also in list items.
+async def test_patch_and_apply_keep_hyphenated_field_names(server, library, call):
+    """When an object's JSON field `monitor-delay` is decoded into the attribute `monitor_delay` and a reconciler
+    changes it, a patch or apply should write the new value under the hyphenated name.
     """
     probe = make(library, monitor_delay=(int, 0))
     model = make(library, monitor_delay=(int, 0), probes=(list[probe], REQUIRED))
@@ -269,9 +266,8 @@ async def test_hyphens_are_written_back(server, library, call):
 
 @derived_keys
 async def test_applied_config_map_does_not_inherit_hyphenated_field_names(server, library, caplog):
-    """When a reconciler applies a new `Settings(log_level=...)` as ConfigMap data, the ConfigMap should get the
-    camelCase `logLevel`, even if the reconciled object's own Settings use `log-level`. A warning should point out the
-    difference.
+    """When a reconciler uses one class for both a custom resource's spec and a new ConfigMap's data, `Context.apply`
+    should write the attribute `log_level` to the ConfigMap as `logLevel`, even if the custom resource uses `log-level`.
     """
     settings = make(library, "Settings", log_level=(str, "info"))
     child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
@@ -282,9 +278,9 @@ async def test_applied_config_map_does_not_inherit_hyphenated_field_names(server
 
 
 @pytest.mark.parametrize(("keys", "written"), [(["pod-ip"], "podIp"), (["pod-ip", "podIP"], "podIP")])
-async def test_hyphens_do_not_spread_from_another_resource(server, keys, written):
-    """When a class's `pod_ip` attribute was decoded from `pod-ip` in a ConfigMap, patching a custom resource with that
-    class should use a camelCase name, not the hyphenated one.
+async def test_patch_does_not_copy_hyphenated_field_names_from_another_resource(server, keys, written):
+    """When one class describes both ConfigMap data and a custom resource's spec, `Context.patch` should write the
+    attribute `pod_ip` to the custom resource in camelCase, even if a ConfigMap spells it `pod-ip`.
     """
     data = make("attrs", "Data", pod_ip=(str, ""))
     for n, key in enumerate(keys):
@@ -356,8 +352,8 @@ def test_typo_in_a_later_pydantic_attribute_warns(caplog):
 
 
 def test_json_name_first_seen_in_a_later_object_is_remembered():
-    """When `maxReplicas` first appears after other objects have been decoded, the decoder should remember it as the
-    JSON name for writing `max_replicas`. By then decoding runs in optimized code, which must record names too.
+    """When the field `maxReplicas` first appears in the third object decoded, the decoder should still record it as the
+    JSON name of the attribute `max_replicas`, for use in later patches.
     """
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)
@@ -367,8 +363,8 @@ def test_json_name_first_seen_in_a_later_object_is_remembered():
 
 
 async def test_each_item_keeps_its_own_key_spelling(server):
-    """When one list item stores a field as `podIP` and another as `podIp`, each should be written back with its own
-    name.
+    """When one list item spells a field `podIP` and another spells it `podIp`, and a reconciler changes both values,
+    `Context.patch` should keep each item's spelling.
     """
     item = make("attrs", name=(str, ""), pod_ip=(str, ""))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]}
@@ -383,9 +379,8 @@ async def test_each_item_keeps_its_own_key_spelling(server):
 
 @pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
 async def test_data_copied_to_a_config_map_keeps_its_capitalization(server, hint, default):
-    """When a reconciler applies its object's decoded `spec.data` as ConfigMap data, a field stored as `MaxReplicas`
-    should keep that capitalization. Looking up the stored name should not trip over a null list or map elsewhere in the
-    spec.
+    """When a reconciler copies part of a custom resource's typed spec into a ConfigMap, `Context.apply` should keep the
+    original capitalization of field names such as `MaxReplicas`.
     """
     data = make("attrs", max_replicas=(str, ""))
     spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))
@@ -401,9 +396,9 @@ async def test_data_copied_to_a_config_map_keeps_its_capitalization(server, hint
 
 
 @derived_keys
-def test_a_missing_field_has_the_spelling_of_other_objects(library):
-    """When an object lacks a model class's required `base_url` field and an earlier object spelled it `baseURL`, the
-    decoding error should call the missing field `baseURL`.
+def test_missing_field_error_uses_the_json_name_seen_in_earlier_objects(library):
+    """When the decoder has learned from one object that the required attribute `base_url` is `baseURL` in JSON, its
+    error for an object without that field should also say `baseURL`.
     """
     reader = Reader(make(library, base_url=(str, REQUIRED)), THINGS)
     reader.read(thing({"baseURL": "a"}))

@@ -44,7 +44,9 @@ def test_duration_is_formatted_as_in_go(text: str) -> None:
 
 @given(st.timedeltas(timedelta(days=-100_000), timedelta(days=100_000)))
 def test_duration_survives_a_round_trip(value: timedelta) -> None:
-    """When a duration is written and read again, it should be the same."""
+    """When a Duration is formatted with `str()` as a Go duration such as "1m30s", `Duration.parse` should turn that
+    string back into the original value.
+    """
     assert Duration.parse(str(Duration.of(value))) == value
 
 

@@ -50,8 +50,8 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
 
 @each_library
 async def test_none_clears_the_field_of_an_item(server, library):
-    """When a reconciler sets a field of a list item to None, `Context.patch` should write the item without that field.
-    For a pydantic item, it should write the field as null.
+    """When a reconciler sets a field of a list item to None, `Context.patch` should clear the stored value: by writing
+    null if the item is a pydantic model, and otherwise by omitting the field.
     """
     item = make(library, name=(str, ""), size=(int | None, None))
     spec = make(library, items=(list[item], REQUIRED))
@@ -62,8 +62,8 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
 async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(server, library, stored):
-    """When a controller of untyped objects patches a list with an attrs instance, a field left at its default None
-    should be sent as null. For a pydantic instance, the unset field should be omitted.
+    """When a reconciler adds a list item with a field left at its default None, `Context.patch` should send null for an
+    attrs item, but omit the field for a pydantic item. The informer here has no class to decode into.
     """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
@@ -71,9 +71,8 @@ async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(se
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When spec and status share a class with the default `ready=False` and neither stores `ready`, `patch_status`
-    should add `status.ready`, but `patch` should not add `spec.ready`. The status belongs to the controller, whereas
-    the spec belongs to the user.
+    """When a reconciler patches an object with a typed instance, untouched defaults such as `ready=False` should be
+    added to the status but not to the spec, because the spec belongs to the user.
     """
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))
@@ -117,8 +116,8 @@ async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 async def test_none_removes_a_spec_field_even_if_the_spec_class_has_metadata(server, library):
-    """When a spec with `size=None` is sent as a patch, the stored `size` should be removed, even if the spec's class
-    has a `metadata` attribute and so resembles a top-level object.
+    """When a reconciler patches a spec with `size=None`, the stored `size` should be removed. Patches skip None
+    defaults only in whole Kubernetes objects, and a `metadata` attribute does not make a spec one.
     """
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
     found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
@@ -161,8 +160,8 @@ class AliasMeta:
 
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
-    """When a reconciler patches `metadata` with an instance of its own class and leaves `finalizers` at the empty
-    default, the object should keep its finalizers. An explicit `labels=None` should remove the labels.
+    """When a reconciler patches `metadata` with an instance of a user-defined class and leaves `finalizers` at its
+    empty default, the object should keep its existing finalizers.
     """
 
     async def act(_, context):
@@ -174,8 +173,8 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
 
 
 async def test_switching_union_class_writes_its_defaults(server):
-    """When a reconciler switches a union field from one class to another, `Context.patch` should write the new class's
-    default values too. A default that both classes share must not be skipped as unchanged.
+    """When a reconciler changes a field of type `Git | Bucket` from a Git to a Bucket, `Context.patch` should also
+    write Bucket's default `depth=1`, even though Git has the same default.
     """
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
@@ -185,8 +184,8 @@ async def test_switching_union_class_writes_its_defaults(server):
 
 @each_library
 async def test_new_value_for_an_absent_field_is_written(server, library):
-    """When the caller assigns a list or a nested object to a field that the stored object lacks, the patch should write
-    that value.
+    """When a spec field is absent on the server and a reconciler sets it to a list or a nested object, `Context.patch`
+    should add the field with that value.
     """
     inner = make(library, size=(int, 1))
     spec = make(library, sizes=(tuple[int, ...], (1,)), inner=(inner | None, None))
@@ -198,10 +197,9 @@ async def test_new_value_for_an_absent_field_is_written(server, library):
     ("stored", "expected"),
     [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
 )
-async def test_patch_does_not_pad_a_plain_timestamp_and_can_remove_a_micro_time(server, stored, expected):
-    """When a reconciler changes a timestamp stored in whole seconds, `Context.patch` should not append the ".000000"
-    that a MicroTime needs. If the stored value is a MicroTime and the new value is None, the field should simply be
-    removed.
+async def test_patch_adds_no_microseconds_to_a_whole_second_timestamp(server, stored, expected):
+    """When a reconciler changes a timestamp that is stored in whole seconds, `Context.patch` should write the new time
+    without the ".000000" that only a MicroTime needs.
     """
     spec = make("attrs", at=(datetime | None, None))
     new = datetime(2031, 1, 1, tzinfo=UTC) if expected else None
@@ -264,9 +262,9 @@ async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
     assert [item.get("note") for item in found["items"]] == notes
 
 
-async def test_nested_list_is_paired_by_index(server):
-    """When a reconciler edits a list inside another list, `Context.patch` should preserve fields unknown to the items'
-    Python class only if the server has a list at the same index.
+async def test_nested_list_edited_in_place_keeps_undeclared_fields(server):
+    """When a reconciler changes `a` in a nested list like `[[{"a": 1, "note": 0}]]` without moving the inner list,
+    `Context.patch` should keep `note`, even though the item's Python class declares no such field.
     """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
@@ -282,8 +280,8 @@ def converting(hint: Any, converter: Any) -> type:
 
 
 async def test_filtered_list_keeps_undeclared_fields(server):
-    """When an attrs converter drops and adds list items during decoding and a reconciler edits a surviving item,
-    `Context.patch` should preserve stored fields that the item's class does not declare.
+    """When an attrs converter filters a list during decoding and a reconciler edits a remaining item, `Context.patch`
+    should keep that item's other stored fields, even those that its class does not declare.
     """
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
@@ -291,9 +289,9 @@ async def test_filtered_list_keeps_undeclared_fields(server):
     assert found["items"] == [{"a": 3, "b": 9, "note": 3}, {"a": 0}]
 
 
-async def test_fully_reformatted_items_are_paired_by_order(server):
-    """When decoding reformats every item of a list, such as "60s" to "1m0s", `Context.patch` should still recognize the
-    items by position and keep their original strings. Fields unknown to the items' Python class should be kept too.
+async def test_editing_a_list_item_does_not_reformat_stored_durations(server):
+    """When a reconciler edits one field in a list of objects, `Context.patch` should leave the rest as stored, even if
+    every item has a duration like "60s" that decoding normalizes to "1m0s".
     """
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
     stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
@@ -304,7 +302,7 @@ async def test_fully_reformatted_items_are_paired_by_order(server):
 
 async def test_removing_a_duration_from_a_sorted_list_keeps_the_right_one(server):
     """When an attrs converter sorts the stored durations ["120s", "60s"] and a reconciler removes the longer one,
-    `Context.patch` should store the shorter one, as ["1m0s"].
+    `Context.patch` should keep the shorter one, written in Go's canonical form "1m0s".
     """
     spec = converting(list[Duration], sorted)
     found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
@@ -330,8 +328,8 @@ async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
 
 
 async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
-    """When a reconciler adds `Item(pod_ip=...)` to a new list, `Context.patch` should spell the field `podIP` if an
-    existing Item elsewhere in the object uses that spelling.
+    """When an object's existing list items spell the attribute `pod_ip` as `podIP`, `Context.patch` should use that
+    spelling for a new item of the same class, even in another list.
     """
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
     spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
@@ -345,8 +343,8 @@ async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
 
 @each_call
 async def test_pydantic_writes_to_the_alias_that_was_read(server, call):
-    """When a pydantic field has `AliasChoices` and was read from the alias `old`, a change should be written to `old`,
-    even if an earlier field has `exclude=True`.
+    """When a pydantic field accepts several JSON names through `AliasChoices`, a patch or apply should write a changed
+    value under the name that the stored object already uses.
     """
 
     class Spec(pydantic.BaseModel):
@@ -473,8 +471,8 @@ async def test_true_in_place_of_one_is_a_change(server):
 
 
 async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
-    """When a reconciler replaces a decoded list item with a plain dict that has another `name`, `Context.patch` should
-    not warn about losing fields unknown to the old item's Python class.
+    """When a reconciler replaces the typed list item named "b" with the plain dict `{"name": "c"}`, `Context.patch`
+    should drop all of the old item's fields without warning of data loss, because the replacement is deliberate.
     """
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
@@ -486,9 +484,8 @@ async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a reconciler renames an item in a list with empty or numeric names, `Context.patch` should preserve fields
-    unknown to the item's Python class. Such names are not used as merge keys, so the item counts as edited, not
-    replaced.
+    """When a list has items whose `name` is empty or a number, `Context.patch` should not use `name` as the merge key.
+    An item whose name changes should therefore keep its other stored fields.
     """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
@@ -531,8 +528,8 @@ async def test_explicit_none_removes_a_top_level_field(server):
 
 
 async def test_none_entry_added_by_a_converter_is_not_written(server):
-    """When an attrs converter adds `cpu: None` to a list item's map during decoding and a reconciler edits another
-    entry, `Context.patch` should not write `cpu` to the server.
+    """When an attrs converter adds `"cpu": None` to a `limits` dict during decoding and a reconciler changes only
+    `limits["pods"]`, `Context.patch` should not write `cpu` to the server.
     """
 
     @attrs.define
@@ -547,9 +544,8 @@ async def test_none_entry_added_by_a_converter_is_not_written(server):
 
 
 async def test_template_field_reset_to_its_default_is_written(server):
-    """When a reconciler resets `spec.template.size` from 3 to its default 0, `Context.patch` should write 0. Although
-    the template has `metadata`, it must not be treated as a top-level object, whose empty defaults are left out of
-    patches.
+    """When a reconciler resets a field from 3 to its default 0 inside an embedded template that has its own `metadata`,
+    `Context.patch` should write the 0.
     """
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
     stored = {"template": {"metadata": {"name": "t"}, "size": 3}}

@@ -133,9 +133,8 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
 
 
 async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Scene) -> None:
-    """When a pod ignores SIGTERM and is already terminating with a 600 s grace period, `drain --grace-period=2` should
-    time out and explain that the kubelet does not shorten that period. Its suggested uncordon command should omit a
-    second node that was cordoned before the drain.
+    """When a pod ignores SIGTERM and is already terminating with a 600 s grace period, `kube-informer drain
+    --grace-period=2` should time out and explain that the kubelet does not shorten that period.
     """
     node, cordoned_before = scene.nodes
     script = "trap 'echo signalled' TERM INT; touch /tmp/ready; while [ ! -e /tmp/stop ]; do sleep 1; done"
@@ -180,9 +179,8 @@ async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene)
 async def test_job_draining_its_own_node_completes_only_if_it_excludes_its_pod(
     scene: Scene, flag: str, condition: str
 ) -> None:
-    """When the example Job in docs/howto/deploy.md drains its own node, it should complete, because `--pod-selector`
-    excludes its own pod. With `--last` instead, the Job should fail, because the drain eventually evicts its own pod
-    and is interrupted.
+    """When the example Job in docs/howto/deploy.md drains the node it runs on, it should complete, because
+    `--pod-selector` excludes its own pod. If configured to evict its own pod last instead, the Job should fail.
     """
     await replica_set(scene, "web", container(scene, STOPS))
     await scene.ready_pods("web")

@@ -189,8 +189,8 @@ def test_alerts_name_only_existing_refusal_kinds(result: str) -> None:
 
 
 def test_documented_stale_threshold_matches_the_informer() -> None:
-    """When the alert rules, metrics.md and the dashboard state after how many seconds without a response an informer is
-    stale, all three should match the code: twice the default `watch_timeout`, plus `WATCH_GRACE`.
+    """When the alert rules, metrics.md and the dashboard give a threshold for a stale informer, all three should use
+    the number from the code: the maximum lifetime of a watch with default options.
     """
     from informer import InformerOptions
     from informer.listerwatcher.timeouts import WATCH_GRACE
@@ -251,9 +251,8 @@ def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
 
 
 def test_blocked_eviction_gauges_drop_to_zero_once_a_retry_is_due() -> None:
-    """When a PDB has blocked an eviction and the retry delay has passed, the gauges `eviction_blocked_keys` and
-    `eviction_oldest_block_seconds` should drop to 0. If the retry is rejected too, the second gauge should show the
-    time since the original rejection.
+    """When a PDB has rejected an eviction and the retry delay has passed, the gauges for blocked evictions should drop
+    to 0, because they cover only evictions that are still waiting out that delay.
     """
     time, registry = 0.0, CollectorRegistry()
     throttle = EvictionThrottle(interval=30, clock=lambda: time)
@@ -351,8 +350,10 @@ def test_lasting_request_failures_fire_exactly_one_alert(
     ],
 )
 @pytest.mark.parametrize("latency", [0, 10], ids=lambda seconds: f"{seconds} s each")
-def test_alerts_resolve_after_an_outage(latency: float, minutes: float, expected: set[str], tmp_path: Path) -> None:
-    """When an API server outage ends, all alerts should resolve. A short outage should fire no alert at all."""
+def test_only_a_long_outage_fires_an_alert(latency: float, minutes: float, expected: set[str], tmp_path: Path) -> None:
+    """When the API server is down for up to 9 minutes, none of the project's Prometheus alerts should fire. An outage
+    of 11.5 minutes or more should fire only InformerFailing.
+    """
     times = failures(latency, minutes=minutes)
     fires(tmp_path, scraped(times, lambda time: not BEGIN <= time < BEGIN + 60 * minutes, ["503"]), expected)
 

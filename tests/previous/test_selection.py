@@ -12,9 +12,9 @@ class OwnError(ValueError):
 
 @pytest.mark.parametrize("kind", [TypeError, ValueError, RuntimeError])
 def test_match_is_ignored_for_type_value_and_runtime_errors(kind):
-    """When a plain TypeError, ValueError or RuntimeError is raised, the `pytest.raises` substitute used for the
-    previous release's tests should ignore its `match=` pattern. These errors report programming mistakes, so their
-    messages may be reworded.
+    """When the previous release's tests run against the current code, `pytest.raises` should be patched to ignore
+    `match=` for a plain TypeError, ValueError or RuntimeError. Those messages report programming mistakes and may be
+    reworded.
     """
     with raises_in_any_wording(kind, match="old") as raised:
         raise kind("new")
@@ -25,9 +25,8 @@ def test_match_is_ignored_for_type_value_and_runtime_errors(kind):
     ("expected", "raised"), [(ValueError, OwnError), (InformerError, InformerError), (KeyError, KeyError)]
 )
 def test_match_is_enforced_for_key_errors_and_custom_exceptions(expected, raised):
-    """When a KeyError or a custom exception is raised, the `pytest.raises` substitute used for the previous release's
-    tests should enforce its `match=` pattern. Only a plain TypeError, ValueError or RuntimeError may be reworded
-    between releases.
+    """When `pytest.raises` is patched so that an older release's tests tolerate some reworded errors, it should still
+    enforce `match=` for KeyError and custom exceptions, whose messages must not change.
     """
     with raises_in_any_wording(expected, match="old"):
         raise raised("old")
@@ -36,8 +35,8 @@ def test_match_is_enforced_for_key_errors_and_custom_exceptions(expected, raised
 
 
 def test_lenient_raises_fails_on_a_wrong_or_missing_exception():
-    """When the wrong type of exception is raised, or none at all, the lenient `pytest.raises` substitute used for the
-    previous release's tests should still fail the test.
+    """When `pytest.raises` is patched so that an older release's tests tolerate some reworded errors, it should still
+    fail if the wrong type of exception is raised, or none at all.
     """
     with pytest.raises(ValueError, match="old"), raises_in_any_wording(TypeError, match="old"):
         raise ValueError("old")

@@ -99,8 +99,8 @@ async def test_calls_made_during_an_outage_finish_after_the_restart(server, clus
 
 
 async def test_missed_deletion_is_reported_after_compaction(server, cluster, delays):
-    """When a blocking informer misses a deletion and etcd is then compacted, a wait for that deletion should still
-    return, and the handler should receive the last cached object with `final_state_unknown`.
+    """When a synchronous (non-asyncio) informer misses a deletion and etcd is then compacted, the informer should still
+    send its handlers a delete event, with the last cached object and `final_state_unknown` set.
     """
     namespace = await cluster.namespace()
     old = await create(cluster, namespace, "goes")

@@ -104,12 +104,11 @@ async def test_scan_finds_an_invalid_object_and_its_command_fixes_it(
     assert (found.code, json.loads(found.out)["checked"]) == (0, 2)
 
 
-async def test_scan_uses_the_nodepool_schema_and_prints_valid_rules(
+async def test_api_server_accepts_the_cel_rule_that_scan_prints_for_nodepools(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When `kube-informer scan --print-rules` turns a duration check into a CEL validation rule for HyperShift's
-    NodePool CRD, the API server should accept the printed CRD patch. A scan that validates against this CRD with
-    `--crd-schema` should also succeed.
+    """When `kube-informer scan --print-rules` is asked for a CEL rule that requires a HyperShift NodePool's
+    `spec.nodeDrainTimeout` to be a duration, it should print a CRD patch that the API server accepts.
     """
     pytest.importorskip("jsonschema")
     await core.discovered(await core.nodepools())
@@ -153,8 +152,8 @@ async def test_scan_uses_the_credentials_of_the_kubeconfig(
 
 
 async def test_watch_prints_a_line_for_each_change(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When an object is created, made invalid, fixed and deleted, `kube-informer watch` should print ADDED,
-    QUARANTINED, RECOVERED and DELETED.
+    """When `kube-informer watch --check` validates a duration field, it should print ADDED for a new object,
+    QUARANTINED when the duration becomes malformed, RECOVERED when it is corrected, and DELETED on deletion.
     """
     resource = await core.widgets()
     await core.discovered(resource)

@@ -112,8 +112,8 @@ async def test_revoked_token_is_replaced_without_a_failed_request(core: Cluster,
 
 
 async def test_plugin_certificate_is_replaced_without_closing_watches(cluster: Cluster, path: Path) -> None:
-    """When an exec plugin's certificate is rejected or expires, the client should fetch a new certificate and keep
-    running watches open.
+    """When an exec plugin's certificate is rejected or expires, the client should fetch a new certificate without
+    closing watches that are already open.
     """
     authority = authority_of(cluster, path.with_name("authority"))
     widgets, namespace = await cluster.widgets(), await cluster.namespace()

@@ -61,7 +61,9 @@ async def test_documented_operator_keeps_the_desired_number_of_pods(core: Cluste
 
 
 async def test_retry_after_a_lost_response_creates_no_duplicate(core: Cluster, place: Place, monkeypatch):
-    """When the response to a create is lost, the retry should return the stored object and create no second one."""
+    """When a reconciler creates an object with `generateName` and the response is lost, calling `context.create` again
+    should return the object that was already stored instead of creating a duplicate.
+    """
     body, send = {"metadata": {"generateName": "c-"}, "data": {"a": "b"}}, Writer.send
 
     async def lose_response(*args):

@@ -90,8 +90,8 @@ async def store(core: Cluster, folder: Path, labels: dict[str, str]) -> tuple[Re
 
 @pytest.mark.parametrize("name", REPORTS)
 async def test_scan_traces_a_logged_decoding_error_to_the_invalid_field(core: Cluster, scan: Any, name: str) -> None:
-    """When `kube-informer scan --error` is given a decoding error from another project's bug report, it should find the
-    object and field that cause the error. Once that field is corrected, it should find nothing.
+    """When `kube-informer scan --error` is given a decoding error from a controller's log, it should search the cluster
+    and name the object and field that cause the error. The cases reproduce public bug reports.
     """
     folder = shared_files() / "data" / "unreadable" / name
     case = json.loads((folder / "case.json").read_text())

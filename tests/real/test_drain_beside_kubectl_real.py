@@ -210,9 +210,8 @@ async def judge(kubeconfig: Path, scenes: dict[str, Scene], cache: Path) -> None
 
 
 async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubeconfig: Path, tmp_path: Path) -> None:
-    """When `kube-informer drain` runs in a scenario that once exposed a bug, it should succeed if `kubectl drain` does,
-    remove the pods that kubectl removes, and cause no additional outage. One such scenario has a system-critical pod
-    next to a pod whose PDB blocks its eviction.
+    """When `kube-informer drain` and `kubectl drain` face the same difficult setup, such as a system-critical pod
+    beside a PDB-protected pod, kube-informer should do no worse. For example, it must succeed wherever kubectl does.
     """
     await judge(core_kubeconfig, KNOWN, tmp_path)
 

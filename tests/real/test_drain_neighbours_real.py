@@ -175,8 +175,8 @@ async def whole(pool: Pool, node: str, throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("way", [whole, by_hand])
 async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way: Any) -> None:
-    """When a webhook rejects each eviction of a VM pod but starts migrating the VM, the drain should request every
-    pod's eviction and finish, without the usual pause after a rejected eviction.
+    """When each VM pod has its own PDB that blocks eviction, the drain should still request every eviction without
+    backing off. As in KubeVirt, the request makes a webhook migrate the VM, which ends the pod.
     """
     (node,) = await pool.nodes(1)
     await asyncio.gather(*(pool.machine(name, node) for name in "abc"))
@@ -238,9 +238,9 @@ async def test_drain_finishes_the_first_node_despite_a_transient_error(pool: Poo
     assert list((await pool.pods(*nodes)).values()) == [nodes[0]] * 3
 
 
-async def test_critical_and_last_pods_wait_for_the_other_pods(pool: Pool) -> None:
-    """When an ordinary pod is still terminating, the drain should not yet evict system-critical pods or pods that match
-    the label selector given as `last`.
+async def test_ordinary_pods_terminate_before_critical_pods_are_evicted(pool: Pool) -> None:
+    """When an ordinary pod is still terminating, the drain should not yet evict system-critical pods, or pods that the
+    caller asked to evict last.
     """
     (node,) = await pool.nodes(1)
     await pool.app("client", 1, stops_after="never")

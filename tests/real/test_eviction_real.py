@@ -143,8 +143,8 @@ async def test_blocked_eviction_names_its_pdb(world: World) -> None:
 
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_eviction_consumes_a_disruption_but_a_dry_run_does_not(world: World) -> None:
-    """When a PDB allows one disruption, only a real eviction should consume it, and the next eviction should be
-    rejected.
+    """When a PDB allows one disruption, a dry-run eviction should leave `disruptionsAllowed` at 1. An actual eviction
+    should lower it to 0, so that evicting a second pod is rejected.
     """
     first, second = await world.pod("web-0"), await world.pod("web-1")
     await world.budget("web", allowed=1)
@@ -260,8 +260,8 @@ async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) ->
 
 
 async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: World) -> None:
-    """When a watch event shows that a PDB now allows a disruption, the pod that the PDB blocked should be evicted after
-    at most 2 s of waiting. The regular retry would come only after an hour.
+    """When a PDB has blocked a drain and a watch event shows that it now allows a disruption, the drain should retry
+    the eviction within 2 s, even with a retry interval of one hour.
     """
     pod = await world.pod("web-0")
     await world.budget("web", allowed=0)

@@ -413,8 +413,8 @@ def test_event_responses_match_the_real_server(core_kubeconfig: Path) -> None:
 
 @pytest.mark.parametrize("size", [10, 5_000, 200_000])
 async def test_chunking_and_compression_match_the_real_server(crd_kubeconfig: Path, size: int) -> None:
-    """When a response is large, the fake and the real API server should send it in chunks, and compress it if it is
-    very large.
+    """When a response carries an object with 10 bytes, 5 kB or 200 kB of data, the fake API server should use chunked
+    encoding and compression exactly where the real server does.
     """
     async with both(crd_kubeconfig, None) as (real, fake):
         body = {

@@ -297,8 +297,8 @@ async def test_commands_restore_an_object_with_a_client_model(core: Cluster, cli
 
 @pytest.mark.parametrize("name", [name for name in JUDGES if "=" in name])
 async def test_no_command_replaces_valid_values(core: Cluster, name: str) -> None:
-    """When a model's validator rejects a nested object such as `spec.range` as a whole, `scan` should report that path
-    and suggest no kubectl command, because the command would overwrite valid fields too.
+    """When a user's validator rejects a nested object such as `spec.range` as a whole, a scan for invalid objects
+    should report that path but offer no repair command. Replacing `spec.range` would overwrite its valid fields too.
     """
     judge, sorts = JUDGES[name]
     good, _ = next(generated(random.Random(name), sorts, required=False))

@@ -67,8 +67,8 @@ async def test_fix_command_parses_the_new_value_as_json(core: Cluster, shell: st
 
 
 async def test_displayed_patch_and_edit_commands_fix_the_object(core: Cluster, tmp_path: Path) -> None:
-    """When a user runs the `kubectl patch` or `kubectl edit` command shown for an invalid object, the next scan should
-    find the object valid.
+    """When the library finds an invalid object and suggests a `kubectl patch` or `kubectl edit` command to repair it,
+    running that command with a correct value should make the object valid.
     """
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
@@ -132,8 +132,8 @@ async def test_fix_command_preserves_the_digits_that_the_user_entered(
 async def test_value_is_stored_with_a_type_that_the_server_accepts(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When `kube-informer scan` prints a kubectl command to set a missing field, that command should store the user's
-    value with a type that the field's schema accepts. For example, `1.5` becomes a string in an int-or-string field.
+    """When `kube-informer scan` prints a kubectl command that sets a missing field to `$VALUE`, the command should send
+    a type that the field's schema accepts. For example, `VALUE=1.5` becomes a string in an int-or-string field.
     """
     properties = {
         "version": {"type": "string"},

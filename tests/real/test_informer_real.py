@@ -157,7 +157,9 @@ async def test_printed_command_fixes_fields_in_lists_and_maps(core: Cluster) -> 
 
 @pytest.mark.one_client
 async def test_informer_syncs_where_client_go_cannot(core: Cluster) -> None:
-    """When one NodePool does not decode, client-go should never sync, while this informer is live on the same server."""
+    """When one of 20 NodePools has a malformed duration, this library's informer should sync and cache the other 19.
+    For comparison, the test confirms that the same object stops a client-go informer from syncing.
+    """
     peer = shared_files() / "peers" / "peer"
     if not peer.exists():
         pytest.skip(f"{peer} is not there")

@@ -70,8 +70,8 @@ async def kopf_running(cluster: Cluster, widgets: Resource, namespace: str):
 @pytest.mark.usefixtures("realapi_cluster")
 @pytest.mark.parametrize("renamed", [False, True], ids=["the finalizer stays", "it is renamed"])
 async def test_migration_from_kopf_restarts_no_pod(core: Cluster, place: Place, caplog, renamed):
-    """When an operator is migrated from kopf as documented, it should restart no pod, apply later edits and removals,
-    and finalize every object.
+    """When an operator is ported from kopf to this library by following the migration guide, it should take over its
+    existing Deployments and Services without restarting any pod.
     """
     widgets, pool = await core.widgets(), Pool(core, place.name)
     await core.discovered(widgets)
@@ -154,9 +154,8 @@ async def ports_after_an_edit(api: Any, namespace: str, resource: Resource, make
 async def test_error_for_a_manually_edited_port_suggests_a_working_argument(
     core: Cluster, place: Place, resource, make
 ):
-    """When `context.apply` fails because `kubectl edit` changed a named port's number, the error should suggest
-    `take_fields_of=['kubectl-edit']`, which makes the apply succeed. Server-side apply merges ports by number, so two
-    ports would otherwise have the same name.
+    """When someone changes a port number with `kubectl edit` and the operator's next `context.apply` fails, the error
+    should suggest a fix that works: taking ownership of the edited fields with `take_fields_of=['kubectl-edit']`.
     """
     real = await ports_after_an_edit(core.client, place.name, resource, make)
     assert real[1:] == [[82], ["shop"]]
@@ -348,9 +347,9 @@ async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
 
 @pytest.mark.parametrize("with_fields", [True, False])
 async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fields):
-    """When a PVC is restored from a backup without its owner reference, `context.apply(adopt=False)` should add the
-    reference again. If the backup also lacks managedFields, the apply should raise an error that suggests a command,
-    and succeed once that command has run.
+    """When an operator's PVC is restored from a backup without its owner reference, `context.apply` should recognize
+    the PVC by its managedFields and add the reference again. Without managedFields, it should fail and suggest a
+    kubectl command that fixes this.
     """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data"}, "spec": spec}

@@ -183,10 +183,9 @@ async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
     assert found["data"] == {"mine": "1", "a": "1"}
 
 
-async def test_field_of_another_api_version_is_removed_or_keeps_its_owner(core: Cluster, namespace, caplog):
-    """When `context.apply(take_fields_of=["old"])` takes over an HPA from the field manager "old", fields that the
-    apply omits should be removed, even if "old" used another API version. The server cannot remove a defaulted field
-    across versions, so such a field should keep its owner and cause a warning.
+async def test_takeover_removes_fields_written_through_another_api_version(core: Cluster, namespace, caplog):
+    """When `context.apply` takes over an HPA from a field manager that used another API version, it should remove that
+    manager's leftover fields. If the server cannot remove a field, a warning should be logged.
     """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")

@@ -137,8 +137,8 @@ def kubeconfig(path: Path, provider: Provider, config: dict[str, Any]) -> Path:
 async def test_expired_id_token_is_refreshed_as_in_kubectl(
     name: str, certificates: dict[str, ssl.SSLContext], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the ID token has expired, the client should send the refresh token and authenticate in exactly the cases in
-    which kubectl does.
+    """When a kubeconfig's OIDC ID token has expired, the client should refresh it just as kubectl does. For example,
+    both should follow the provider's redirects, and both should fail if its certificate is untrusted.
     """
     case = CASES[name]
     monkeypatch.setenv("SSL_CERT_FILE", f"{'authority' if case.system_trusts else 'stranger'}/ca.crt")

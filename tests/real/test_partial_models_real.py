@@ -44,9 +44,11 @@ def with_some_fields(schema: Any, rng: random.Random, depth: int = 0) -> Any:
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "typing.TypedDict"])
-def test_no_warning_for_a_partial_model(schemas, kind: str, tmp_path: Path, monkeypatch, caplog) -> None:
-    """When a model class declares only some of a CRD's fields, `Reader` should decode every object without warning that
-    an attribute looks like a misspelled field name.
+def test_class_that_omits_crd_fields_causes_no_typo_warning(
+    schemas, kind: str, tmp_path: Path, monkeypatch, caplog
+) -> None:
+    """When custom resources are decoded into a typed class that declares only some of the CRD's fields, the library
+    should not mistake the omissions for typos and warn about misspelled attributes.
     """
     for number, schema in enumerate(schemas):
         rng = random.Random(f"{number} {kind}")

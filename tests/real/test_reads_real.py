@@ -50,8 +50,8 @@ async def in_a_reconcile(api, act):
 
 
 async def test_get_distinguishes_missing_invalid_and_forbidden_objects(core):
-    """When `context.get` reads an object, it should return None if the object is missing, and raise distinct errors if
-    it is invalid or forbidden. The RBAC rules that `FakeApiServer.role` generates should suffice for the reads.
+    """When `context.get` reads a Secret, it should return None only if the Secret does not exist. If the Secret cannot
+    be decoded or RBAC forbids the read, the call should raise.
     """
     namespace, value = await core.namespace(), base64.b64encode(b"hunter2").decode()
     secret = {"metadata": {"name": "s", "namespace": namespace}, "data": {"password": value}}

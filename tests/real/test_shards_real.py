@@ -122,8 +122,8 @@ async def test_each_object_is_in_exactly_one_shard(cluster: Cluster) -> None:
 
 
 async def test_server_side_sharding_matches_client_side_sharding(selecting_server: OwnServer, package: str) -> None:
-    """When the server can filter a resource by shard, it should send exactly the objects that client-side filtering
-    assigns to that shard.
+    """When objects are split into three shards by hash and a LIST asks for one shard (`shardSelector`, KEP-5866), the
+    API server should return exactly the objects that this library assigns to that shard.
     """
     async with selecting_server.cluster(package) as cluster:
         widgets = await _widgets(cluster)
@@ -229,6 +229,8 @@ async def test_each_object_belongs_to_exactly_one_replica(crd: Cluster) -> None:
 
 
 async def test_each_object_belongs_to_one_replica_with_server_side_sharding(selecting_server: OwnServer) -> None:
-    """When replicas use server-side sharding, each object should belong to exactly one replica."""
+    """When three replicas of an operator each ask the API server for a different third of the objects (server-side
+    sharding, KEP-5866), every object should end up in exactly one replica's cache.
+    """
     async with selecting_server.cluster() as cluster:
         await _share(cluster)

@@ -175,8 +175,8 @@ async def test_forbidden_request_raises_403_without_a_token_refresh(core: Cluste
 
 
 async def test_invalid_token_raises_401_and_is_refreshed(core: Cluster) -> None:
-    """When the token is invalid, `ApiListerWatcher` should fetch a new token and raise a 401, and the next request
-    should succeed.
+    """When a LIST gets a 401, `ApiListerWatcher` should call the user's `on_unauthorized` callback before raising the
+    error. If the callback installs a valid token, the next LIST should succeed.
     """
     client = await core.api_client(kubeconfig=await core.account(may_read(NAMESPACES)))
     right = client.configuration.api_key["BearerToken"]
@@ -279,9 +279,9 @@ async def test_streaming_list_ends_with_the_initial_events_bookmark(core: Cluste
 
 
 @pytest.mark.one_client
-async def test_old_server_never_sends_the_initial_events_bookmark(old: Cluster) -> None:
-    """When the server is too old for streaming lists, it should reject the request or never send the initial-events-end
-    bookmark.
+async def test_streaming_list_never_looks_complete_on_an_old_server(old: Cluster) -> None:
+    """When the library requests a streaming list from an API server too old to support it, the list should never look
+    complete: no initial-events-end bookmark should arrive.
     """
     widgets, namespace = await old.widgets(), await old.namespace()
     await _fill(old, widgets, namespace, 2)

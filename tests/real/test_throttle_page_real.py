@@ -44,8 +44,8 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
 
 @pytest.mark.parametrize("page", [README, "throttle"])
 async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: Cluster, page: str) -> None:
-    """When a PDB blocks one of four pods and two others vanish after being listed, the documentation's synchronous
-    drain example should still evict the fourth and requeue within 30 s.
+    """When the documentation's synchronous drain example meets pods that are already deleted or blocked by a PDB, it
+    should still evict the rest, and requeue the node to try again.
     """
     kubernetes = pytest.importorskip("kubernetes")
     pool = Pool(core, await core.namespace())

@@ -157,8 +157,8 @@ async def operator(
 
 
 async def test_server_without_an_api_group_causes_no_false_deletions(server: OwnServer) -> None:
-    """When one of two load-balanced API servers restarts with policy/v1 disabled, a PDB informer with `optional=True`
-    should keep its cache and report no deletions.
+    """When one of two load-balanced API servers restarts with policy/v1 disabled, a PDB informer should keep its cache,
+    instead of concluding that the resource was uninstalled and reporting every PDB as deleted.
     """
     async with scene(server, InformerOptions()) as it:
         namespace, deleted = it.stream.namespace, []

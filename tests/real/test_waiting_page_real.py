@@ -26,8 +26,8 @@ def in_namespace(stage: Stage, wait):
 async def test_job_wait_raises_on_failure_and_returns_on_completion(
     core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys
 ) -> None:
-    """When a Job fails, `wait_for_migration` from docs/waiting.md should raise WaitError. When the recreated Job
-    succeeds, the function should print its completion time.
+    """When the example `wait_for_migration` in docs/waiting.md waits for a Job, it should raise WaitError if the Job
+    fails, and print the completion time if the Job succeeds.
     """
     config = pytest.importorskip("kubernetes.config")
     names = program("waiting", "wait_for_migration")

@@ -438,11 +438,11 @@ def outcomes(kubeconfig: Path) -> dict[str, BaseException | None]:
 
 
 @pytest.mark.parametrize("name", SCENES)
-def test_wait_and_kubectl_give_the_documented_verdicts(
+def test_wait_for_and_kubectl_handle_edge_cases_as_documented(
     name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `wait_for` and kubectl wait for the same object, such as a failing Job or a paused Deployment, their results
-    should differ only as docs/waiting.md describes. Each function in `SCENES` sets up one case and asserts its results.
+    """When `wait_for` and kubectl wait for the same object, each should succeed, fail or keep waiting as documented.
+    For example, if a Job fails, `wait_for` should raise, while `kubectl wait --for=condition=Complete` keeps waiting.
     """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:

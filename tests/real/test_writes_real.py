@@ -105,9 +105,9 @@ async def place(core: Cluster) -> Place:
     return made
 
 
-async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster: Cluster):
-    """When a reconcile writes an object that no informer caches, the write should still fail if the object was deleted
-    and recreated meanwhile. With `adopt=False`, it should also fail if someone else created the object.
+async def test_write_to_a_recreated_object_fails_even_if_it_is_not_cached(cluster: Cluster):
+    """When an object is deleted and recreated between two writes of the same reconcile, the second write should fail
+    with 409, even if no informer watches that object.
     """
     widgets, place = await cluster.widgets(), Place(cluster, await cluster.namespace())
     children = SECRETS if cluster.serves_core else await cluster.widgets()
@@ -144,8 +144,10 @@ async def test_server_decides_ownership_and_identity_of_uncached_objects(cluster
     assert (await place.objects(widgets))["a"].keys() == {"apiVersion", "kind", "metadata"}
 
 
-async def test_orphaned_pvc_is_not_adopted_again(core: Cluster, place: Place):
-    """When the owner is deleted with --cascade=orphan during its reconcile, the operator should leave the PVC orphaned."""
+async def test_apply_leaves_an_orphaned_pvc_without_an_owner(core: Cluster, place: Place):
+    """When an object that owns a PVC is deleted with `--cascade=orphan` while it is being reconciled, applying the PVC
+    again should fail instead of restoring the owner reference.
+    """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
         await context.apply(CLAIMS, {"metadata": {"name": "data"}, "spec": spec})
@@ -266,8 +268,8 @@ async def test_write_fight_warning_names_the_field_and_the_other_manager(core: C
 
 
 async def test_server_warnings_are_logged_once_and_secrets_are_redacted(core: Cluster, place: Place, caplog):
-    """When the server warns about an unknown field or quotes a Secret in an error, the operator should log the warning
-    once and redact the Secret.
+    """When the API server returns the same warning for several writes, the operator should log it only once.
+    Separately, the error for a rejected write to a Secret should not contain the Secret's data.
     """
     await place.create(SECRETS, "s", data={"a": "aHVudGVyMg=="})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -354,9 +356,8 @@ async def test_apply_works_when_owner_reference_permissions_are_enforced(openshi
 
 
 async def test_role_with_only_the_write_verbs_is_sufficient(core: Cluster, place: Place):
-    """When an operator may create and patch ConfigMaps but not read them, `context.apply` should still be able to adopt
-    an existing ConfigMap and to set owner references. It should also refuse to restore a reference that `kubectl delete
-    --cascade=orphan` removed.
+    """When RBAC lets an operator create and patch ConfigMaps but not read them, `context.apply` should still be able to
+    write ConfigMaps and set their owner references.
     """
     patching = {"apiGroups": ["policy"], "resources": [OWNERS.plural, f"{OWNERS.plural}/status"], "verbs": ["patch"]}
     api = await core.api_client(kubeconfig=await core.account(*OLD_RULES, patching))

@@ -205,8 +205,8 @@ async def test_on_unauthorized_can_renew_the_certificate(world: World, client: s
 async def test_watch_resumes_with_a_renewed_certificate(
     world: World, client: str, put: Callable[[World, Issued], None]
 ):
-    """When a certificate is renewed while still valid, the informer should resume the watch with the new one and not
-    relist.
+    """When a program loads a renewed client certificate and closes its old connections, a running informer should
+    resume its watch with the new certificate, without a relist.
     """
     put(world, world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
@@ -262,8 +262,8 @@ async def test_renewal_during_a_list_is_a_connection_error(world: World, client:
 
 
 async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, client: str):
-    """When the client certificate is reloaded while an eviction is connecting, the eviction should report a transient
-    failure and leave the pod in place.
+    """When reloading the client certificate closes the HTTP session that an eviction request is using, `evict` should
+    report a transient failure, and a retry should succeed.
     """
     world.install(world.old.issue("first"))
     pod = PodRef.of(world.server.get(PODS, "a"))

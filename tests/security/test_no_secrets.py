@@ -161,8 +161,10 @@ async def follow(
 @pytest.mark.long
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
 @pytest.mark.parametrize("judge", JUDGES)
-async def test_quarantined_secret_is_not_leaked(judge: str, resource: Resource):
-    """When any check or decoder rejects a Secret, the library should reveal none of the Secret's content."""
+async def test_content_of_an_invalid_secret_is_not_leaked(judge: str, resource: Resource):
+    """When an informer receives a Secret that fails validation or decoding, its logs, errors and metrics should contain
+    none of the Secret's content.
+    """
     outlet = Outlet()
     await follow(resource, outlet, JUDGES[judge], lambda _: None)
     assert not outlet.leaks
@@ -231,9 +233,9 @@ async def test_callback_errors_are_logged_without_secret_values(resource: Resour
     assert "in quote" in said
 
 
-async def test_leak_detector_finds_a_non_sensitive_value():
-    """When `scan` finds an invalid value in an ordinary custom resource instead of a Secret, its logs or report should
-    show the value. This is a positive control for the leak detector that this file uses.
+async def test_invalid_value_of_a_custom_resource_is_not_redacted():
+    """When `scan` reports an invalid value in an ordinary custom resource, the value should be visible in its output.
+    This proves that the tests of Secret redaction would notice a leaked value.
     """
     plain = Resource("example.test", "v1", "tokens", kind="Token")
     outlet = Outlet()

@@ -153,7 +153,9 @@ async def test_redirect_to_another_host_is_not_followed(
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 async def test_redirected_eviction_fails(client: str, code: int, ours: FakeApiServer, theirs: Stranger):
-    """When an eviction is redirected to a page that responds with 200, it should fail and send nothing there."""
+    """When the response to an eviction request is an HTTP redirect, `evict` should report a failure without following
+    the redirect. Otherwise a login page's 200 could be mistaken for a successful eviction.
+    """
     ours.faults.add(match("create"), redirect(code, f"{theirs.url}/login"))
     async with loaded(client, ours.url) as api:
         result = await evict(api, PodRef(name="a", namespace="default", uid="u"))
@@ -272,8 +274,8 @@ async def test_client_retries_and_traces_do_not_enable_redirects(
 
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_new_session_also_rejects_redirects(client: str, ours: FakeApiServer, theirs: Stranger):
-    """When the API client gets a new aiohttp session, redirects should still be rejected. The hook that rejects them
-    should be installed only once per session.
+    """When a program replaces its API client's aiohttp session, the library should disable HTTP redirects on the new
+    session, so that a redirected LIST raises ApiError.
     """
     async with loaded(client, ours.url) as api:
         for _ in range(3):
@@ -305,9 +307,8 @@ class PassingMore(Passing):
 
 
 async def test_wrapped_client_rejects_a_redirected_response(ours: FakeApiServer, theirs: Stranger):
-    """When a user passes their own wrapper around an `ApiClient`, a redirected LIST or eviction should still fail. The
-    library needs the client's `rest_client` attribute to disable redirects, so if the wrapper hides it, the redirect is
-    followed and only the response is rejected.
+    """When a LIST or eviction is sent through a user's own wrapper around `ApiClient` and gets an HTTP redirect, the
+    library should report a failure, even if the wrapped client followed the redirect.
     """
     ours.faults.add(match(), redirect(302, theirs.url), times=None)
     pod = PodRef(name="a", namespace="default", uid="u")

@@ -118,7 +118,9 @@ async def test_proxy_password_is_not_in_errors(url: str) -> None:
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("place", ["URL", "header"])
 async def test_proxy_password_of_a_blocking_client_is_not_in_errors(url: str, scheme: str, place: str) -> None:
-    """When the proxy of a blocking client fails, its password should not be in the errors."""
+    """When the synchronous `kubernetes` client sends a request through a proxy and the request fails, the proxy
+    password should not appear in the raised exception or in any exception chained to it.
+    """
     settings = {"proxy": url.replace("//", f"//me:{PASSWORD}@")}
     if place == "header":
         settings = {"proxy": url, "proxy_headers": {"Proxy-Authorization": f"Basic {PASSWORD}"}}
@@ -143,8 +145,8 @@ async def test_failed_renewal_does_not_log_the_token(url: str, caplog: pytest.Lo
 
 
 async def test_custom_client_error_keeps_its_location() -> None:
-    """When a user's own API client raises, the traceback should still show the line that raised. An outer exception
-    that is being handled should keep its traceback too.
+    """When a user's own API client raises an exception during a request, the traceback that the caller gets should
+    include the line in that client that raised it.
     """
 
     class Client:

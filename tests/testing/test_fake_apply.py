@@ -66,8 +66,10 @@ async def test_conflict_is_rejected_unless_forced(server: FakeApiServer, http: H
     assert entry["manager"] == "operator"
 
 
-async def test_directly_created_fields_belong_to_before_first_apply(server: FakeApiServer, http: Http):
-    """When an object has no managedFields, an apply that changes it should conflict with `before-first-apply`."""
+async def test_apply_to_an_object_without_managed_fields_conflicts(server: FakeApiServer, http: Http):
+    """When a server-side apply changes a field of an object that has no managedFields, the fake API server should
+    report a conflict with `before-first-apply`, the field manager that Kubernetes assigns to such fields.
+    """
     server.create(WIDGETS, widget("a", size=1))
     _, refused = await apply(http, widget("a", size=2))
     assert 'conflict with "before-first-apply"' in refused["message"]

@@ -65,8 +65,8 @@ def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, 
 
 @given(OPERATIONS, st.data())
 def test_versions_after_a_compaction_can_be_restored(operations: list[tuple[str, bool, int]], data: st.DataObject):
-    """When the fake server's history is compacted, `restore` should still roll back to any remaining resourceVersion,
-    and raise ValueError for a future resourceVersion.
+    """When a test simulates an etcd restore after a compaction, the fake API server's storage should be able to roll
+    all objects back to any resourceVersion that was not compacted away.
     """
     history, states = play(operations)
     floor = data.draw(st.integers(0, history.version))
@@ -158,7 +158,9 @@ def test_merge_patch_matches_the_rfc_examples(target, patch, expected):
     ],
 )
 def test_json_patch_matches_the_api_server(target, steps, expected):
-    """When `json_patch` applies operations, it should return what the API server would, without modifying its input."""
+    """When the fake API server's `json_patch` helper applies a JSON Patch (RFC 6902), it should return the document
+    that a real server would produce, and leave the original unchanged.
+    """
     before = json.dumps(target)
     assert json_patch(target, steps) == expected
     assert json.dumps(target) == before

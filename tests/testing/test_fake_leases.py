@@ -54,7 +54,9 @@ async def test_put_without_a_version_only_creates(http: Http):
     "time", ["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.123Z", "2026-01-01T00:00:00.000000", "soon", 1]
 )
 async def test_times_need_microseconds(http: Http, time: object):
-    """When a timestamp lacks six fractional digits or a time zone, the Lease should be rejected."""
+    """When a Lease's `renewTime` is not a timestamp with six fractional digits and a time zone, the fake API server
+    should reject the Lease with 400.
+    """
     assert (await http("POST", PATH, lease(renewTime=time)))[0] == 400
 
 
@@ -68,6 +70,8 @@ async def test_times_come_back_in_utc(http: Http):
 
 @pytest.mark.parametrize("spec", [{"leaseDurationSeconds": 0}, {"leaseTransitions": -1}])
 async def test_out_of_range_numbers_are_rejected(http: Http, spec: dict[str, int]):
-    """When the duration is zero or the transition count is negative, the Lease should be rejected with 422."""
+    """When a Lease has `leaseDurationSeconds: 0` or a negative `leaseTransitions`, the fake API server should reject it
+    with a 422 that names the field.
+    """
     status, refused = await http("POST", PATH, lease(**spec))
     assert (status, refused["details"]["causes"][0]["field"]) == (422, f"spec.{next(iter(spec))}")

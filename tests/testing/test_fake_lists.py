@@ -15,9 +15,9 @@ def names(body: dict) -> list[str]:
     return [item["metadata"]["name"] for item in body["items"]]
 
 
-async def test_list_has_the_servers_shape(server: FakeApiServer, http: Http):
-    """When custom resources are listed, the response should have the list's kind, apiVersion and resourceVersion, and
-    the complete objects.
+async def test_list_response_has_kind_api_version_resource_version_and_items(server: FakeApiServer, http: Http):
+    """When a client lists custom resources, the fake API server should return a standard Kubernetes list, with a kind,
+    an apiVersion, a resourceVersion and the complete objects.
     """
     created = server.create(WIDGETS, widget("a", tier="x"))
     status, body = await http("GET", PATH)
@@ -86,7 +86,9 @@ async def test_fields_of_custom_resources_are_sorted(server: FakeApiServer, http
 async def test_large_responses_are_chunked_or_compressed(
     server: FakeApiServer, http: Http, size: int, headers: set[str]
 ):
-    """When a response is large, it should be chunked, and above 128 KiB be compressed if the client accepts gzip."""
+    """When a client that accepts gzip sends a LIST, the fake API server should choose the response encoding by size:
+    plain for a tiny list, chunked for 3 kB, and gzip for 200 kB.
+    """
     server.create(WIDGETS, widget("a", text="x" * size))
     always = {"Audit-Id", "Cache-Control", "Content-Type", "Date"}
     async with http.session.get(PATH, headers={"Accept-Encoding": "gzip"}) as answer:
@@ -103,7 +105,9 @@ async def test_large_responses_are_chunked_or_compressed(
 async def test_json_is_indented_for_curl_or_on_request(
     server: FakeApiServer, http: Http, agent: str, query: str, lines: int
 ):
-    """When the client is curl or sets `pretty=1`, the JSON should be indented, unless it sets `pretty=0`."""
+    """When a request comes from curl or has `?pretty=1`, the fake API server should indent its JSON response. With
+    `?pretty=0`, even curl should get a single line.
+    """
     async with http.session.get(PATH + query, headers={"User-Agent": agent}) as answer:
         assert len((await answer.text()).splitlines()) >= lines
         assert (await answer.text()).endswith("\n") is (lines == 1)
@@ -137,7 +141,7 @@ async def test_namespace_limits_a_list(server: FakeApiServer, http: Http):
     ],
 )
 async def test_selectors_filter_a_list(server: FakeApiServer, http: Http, query: dict[str, str], expected: list[str]):
-    """When a LIST has label or field selectors, it should return only the matching objects."""
+    """When a LIST has label or field selectors, the fake API server should return only the matching objects."""
     server.create(WIDGETS, widget("a", labels={"app": "web"}, nodeName="n1"))
     server.create(WIDGETS, widget("b", labels={"app": "db"}))
     server.create(WIDGETS, widget("c", namespace="team-b", labels={"app": "web"}))
@@ -147,7 +151,9 @@ async def test_selectors_filter_a_list(server: FakeApiServer, http: Http, query:
 
 
 async def test_pages_come_from_one_snapshot(server: FakeApiServer, http: Http):
-    """When objects change between pages, every page should show the state and version of the first."""
+    """When objects change during a paginated LIST, the fake API server should serve every page from the same snapshot
+    as the first page, with the same resourceVersion.
+    """
     for name in "abcde":
         server.create(WIDGETS, widget(name))
     version = server.resource_version
@@ -258,7 +264,9 @@ async def test_future_version_gets_504(server: FakeApiServer, http: Http):
     ],
 )
 async def test_invalid_list_options_are_rejected(http: Http, query: dict[str, str], status: int, message: str):
-    """When the options of a LIST are invalid, it should be rejected with a real server's status and reason."""
+    """When a LIST has an invalid query parameter, such as `limit=x`, the fake API server should reject the request with
+    the same status code and reason as a real server.
+    """
     got, body = await http("GET", PATH, **query)
     assert got == status
     assert message in body["message"]
@@ -280,7 +288,9 @@ async def test_invalid_list_options_are_rejected(http: Http, query: dict[str, st
 )
 @pytest.mark.parametrize("watch", [False, True])
 async def test_built_in_kinds_reject_unsupported_field_selectors(kind: str, selector: str, message: str, watch: bool):
-    """When a field selector names an unsupported field, it should be rejected, except for a custom resource."""
+    """When a field selector names a field that a built-in kind does not support, the fake API server should respond
+    with 400. For custom resources, it accepts any field.
+    """
     resource = Resource.parse(kind)
     async with FakeApiServer([resource]) as server, server.api_client() as api:
         source = ApiListerWatcher(api, resource, field_selector=selector)

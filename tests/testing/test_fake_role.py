@@ -56,8 +56,8 @@ async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer
 
 
 async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiServer, http: Http):
-    """When a client has only created a Lease and an Event, the RBAC role that `FakeApiServer.role` generates should
-    also allow updating Leases and patching Events.
+    """When `FakeApiServer.role` derives RBAC rules from recorded requests that only created a Lease and an Event, the
+    rules should also allow updating Leases and patching Events. A longer run would need both.
     """
     server.add_resource(LEASES)
     server.add_resource(EVENTS)
@@ -80,10 +80,9 @@ async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServ
         server.role("x", namespace="team-a")
 
 
-async def test_namespaced_role_covers_the_lease_of_a_deployment():
-    """When `FakeApiServer.role` generates a namespaced Role from an operator's requests, the Role should include the
-    Lease permissions for leader election. If the operator also watches Leases in another namespace, the call should
-    raise ValueError, because the Role cannot grant that.
+async def test_namespaced_role_includes_leader_election_permissions():
+    """When `FakeApiServer.role` derives a namespaced Role from the requests that an operator has sent, the Role should
+    include the Lease permissions for leader election.
     """
 
     async def operate(manager):

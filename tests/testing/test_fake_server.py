@@ -124,7 +124,9 @@ async def test_forbidden_verb_gets_403_until_allowed(server: FakeApiServer, http
 
 
 async def test_discovery_lists_the_served_resources(server: FakeApiServer, http: Http):
-    """When a client reads the discovery documents, it should find the served groups, versions and resources."""
+    """When a client reads discovery endpoints such as `/api` and `/apis`, the fake API server should list the groups,
+    versions and resources that it serves.
+    """
     assert (await http("GET", "/api"))[1]["versions"] == ["v1"]
     groups = (await http("GET", "/apis"))[1]["groups"]
     assert [group["name"] for group in groups] == ["example.test"]
@@ -188,7 +190,9 @@ async def test_removed_resource_gets_404_until_added_again(server: FakeApiServer
 
 @pytest.mark.parametrize("turns", range(8))
 async def test_stop_closes_a_connection_that_is_still_opening(server: FakeApiServer, turns: int) -> None:
-    """When a client is connecting while the server stops, its connection should be closed too."""
+    """When the fake API server is stopped while a client is still connecting, the server should close that client's
+    connection instead of leaving it hanging.
+    """
     loop = asyncio.get_running_loop()
     with socket.socket() as client:
         client.setblocking(False)
@@ -203,7 +207,9 @@ async def test_stop_closes_a_connection_that_is_still_opening(server: FakeApiSer
 
 
 async def test_restart_keeps_the_port_and_the_objects(server: FakeApiServer, http: Http):
-    """When the server is stopped and restarted, it should break all connections but keep its port and its objects."""
+    """When the fake API server is stopped and restarted, it should drop all connections but keep its port and its
+    stored objects.
+    """
     server.create(WIDGETS, widget("a"))
     url = server.url
     async with http.watch(resourceVersion=server.resource_version) as answer:
@@ -351,7 +357,9 @@ async def test_client_does_not_load_system_ca_certificates(
 
 
 async def test_api_client_raises_before_the_first_start() -> None:
-    """When `api_client` is called before the server has started, it should raise an error that says so."""
+    """When a test calls `api_client()` on a `FakeApiServer` that has never been started, the call should raise a
+    RuntimeError that says to start the server first.
+    """
     server = FakeApiServer([PODS])
     with pytest.raises(RuntimeError, match="start it first"):
         server.api_client()

@@ -17,8 +17,8 @@ MERGE = "application/merge-patch+json"
 
 
 async def test_scale_and_log_are_served_and_appear_in_the_role(server: FakeApiServer):
-    """When a client scales a Deployment and reads a pod's log, the fake server should serve both requests, and the RBAC
-    role that it generates should allow both.
+    """When a client scales a Deployment and reads a pod's log, the fake API server should serve both requests.
+    `FakeApiServer.role`, which derives RBAC rules from recorded requests, should then list both subresources.
     """
     server.add_resource(DEPLOYMENTS)
     server.create(DEPLOYMENTS, {"metadata": {"name": "d"}, "spec": {"replicas": 1}})

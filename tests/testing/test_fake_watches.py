@@ -39,7 +39,9 @@ async def test_watch_sends_exactly_the_events_after_its_version(server: FakeApiS
 
 @pytest.mark.parametrize("version", ["", "0"])
 async def test_watch_without_a_version_starts_with_existing_objects(server: FakeApiServer, http: Http, version: str):
-    """When no version is given, the present objects should come first, as ADDED."""
+    """When a watch starts with an empty resourceVersion or "0", the fake API server should send an ADDED event for
+    every existing object.
+    """
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b"))
     async with http.watch(resourceVersion=version, timeoutSeconds="1") as answer:
@@ -82,7 +84,9 @@ async def test_watch_filters_by_namespace_and_field_selector(server: FakeApiServ
 
 
 async def test_bookmarks_are_sent_periodically_and_before_the_timeout(server: FakeApiServer, http: Http):
-    """When a watch allows bookmarks, it should get the latest version periodically and shortly before its timeout."""
+    """When a watch sets `allowWatchBookmarks=true`, the fake API server should send a BOOKMARK with the latest
+    resourceVersion at regular intervals, and once more just before the watch times out.
+    """
     server.watch_rules.bookmark_period = 60
     async with http.watch(resourceVersion="1", allowWatchBookmarks="true", timeoutSeconds="150") as answer:
         seen = []
@@ -273,9 +277,9 @@ async def test_raw_bytes_are_sent_unchanged_in_events(server: FakeApiServer, htt
         assert (await event(answer))[0] == "MODIFIED"
 
 
-async def test_watch_controls_affect_only_the_given_resource(server: FakeApiServer, http: Http):
-    """When a test calls `send_to_watches` and `expire_watches` for one resource, watches of other resources should
-    receive nothing and stay open.
+async def test_errors_injected_into_watches_affect_only_the_given_resource(server: FakeApiServer, http: Http):
+    """When a test makes the fake API server send malformed JSON and a 410 to the watches of one resource, watches of
+    other resources should receive nothing and stay open.
     """
     async with (
         http.watch(resourceVersion="1", timeoutSeconds="99") as one,
@@ -304,7 +308,9 @@ async def test_dropped_or_reset_watch_raises_in_the_client(server: FakeApiServer
 
 
 async def test_stalled_watch_stays_open_and_silent(server: FakeApiServer, http: Http):
-    """When a watch is stalled, it should send nothing more, and stay connected until the client closes it."""
+    """When a test tells the fake API server to simulate a hung watch, the server should stop sending events but keep
+    the connection open, even long after the watch's `timeoutSeconds`.
+    """
     async with http.watch(resourceVersion="1", timeoutSeconds="10") as answer:
         server.end_watches(end=End.STALL)
         server.create(WIDGETS, widget("a"))
@@ -324,7 +330,9 @@ async def test_closed_watch_is_released_immediately(server: FakeApiServer, http:
 
 
 async def test_initial_events_can_be_turned_off(server: FakeApiServer, http: Http):
-    """When a watch has no version and sendInitialEvents=false, it should send only later changes."""
+    """When a watch sets `sendInitialEvents=false` and no resourceVersion, the fake API server should skip the existing
+    objects and send only later changes.
+    """
     server.create(WIDGETS, widget("a"))
     async with http.watch(sendInitialEvents="false", resourceVersionMatch="NotOlderThan", timeoutSeconds="1") as answer:
         server.create(WIDGETS, widget("b"))

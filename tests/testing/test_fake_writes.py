@@ -19,7 +19,9 @@ MERGE, STEPS = "application/merge-patch+json", "application/json-patch+json"
 
 
 async def test_create_sets_metadata_and_drops_the_status(server: FakeApiServer, http: Http):
-    """When an object is created by POST, it should get a UID, a generation and a timestamp, and lose its status."""
+    """When a client POSTs a new object, the fake API server should set its UID, generation and creationTimestamp, and
+    discard the status that the client sent.
+    """
     await asyncio.sleep(90)
     status, body = await http("POST", PATH, widget("a", tier="x") | {"status": {"ready": True}})
     assert status == 201
@@ -129,7 +131,9 @@ async def test_error_status_bodies_match_a_real_server(server: FakeApiServer, ht
 
 
 async def test_only_a_spec_change_increments_the_generation(server: FakeApiServer, http: Http):
-    """When an object is updated by PUT, its status should stay, and only a new spec should increment its generation."""
+    """When a client updates an object with PUT, the fake API server should increment `metadata.generation` if the spec
+    changed, but not if only the labels changed.
+    """
     created = server.create(WIDGETS, widget("a", n=1) | {"status": {"ready": True}})
     body = created | {"spec": {"n": 2}, "status": {"ready": False}}
     status, one = await http("PUT", f"{PATH}/a", body)
@@ -145,7 +149,9 @@ async def test_only_a_spec_change_increments_the_generation(server: FakeApiServe
 
 
 async def test_update_without_change_writes_nothing(server: FakeApiServer, http: Http):
-    """When a put or patch changes nothing, the version should stay and no event be sent."""
+    """When a PUT or PATCH changes nothing, the fake API server should keep the object's resourceVersion and send no
+    watch event.
+    """
     created = server.create(WIDGETS, widget("a", n=1))
     async with http.watch(resourceVersion=server.resource_version, timeoutSeconds="3") as answer:
         assert await http("PUT", f"{PATH}/a", created) == (200, created)
@@ -156,7 +162,9 @@ async def test_update_without_change_writes_nothing(server: FakeApiServer, http:
 @pytest.mark.parametrize("part", ["data", "binaryData"])
 @pytest.mark.parametrize("empty", [{}, None])
 def test_adding_an_empty_map_to_a_built_in_kind_is_a_no_op(part: str, empty: object):
-    """When a write only adds an empty map, it should be a no-op for a built-in kind, but not for a custom resource."""
+    """When an update only adds an empty `data` or `binaryData` map to a ConfigMap, the fake API server should treat it
+    as a no-op, because Kubernetes does not store these maps when they are empty.
+    """
     cluster = FakeCluster([CONFIG_MAPS, WIDGETS])
     plain = cluster.create(CONFIG_MAPS, {"metadata": {"name": "a"}})
     assert cluster.update(CONFIG_MAPS, plain | {part: empty}) == plain
@@ -252,7 +260,9 @@ async def test_patch_changes_only_the_named_fields(
 async def test_invalid_patch_is_rejected(
     server: FakeApiServer, http: Http, kind: str, patch: object, status: int, message: str
 ):
-    """When a patch cannot be parsed or applied, it should be rejected and change nothing."""
+    """When a client sends a patch that cannot be parsed or applied, such as a JSON Patch that removes a missing field,
+    the fake API server should reject it and leave the object unchanged.
+    """
     created = server.create(WIDGETS, widget("a", a=1))
     got, answer = await http("PATCH", f"{PATH}/a", patch, kind=kind)
     assert got == status
@@ -261,7 +271,9 @@ async def test_invalid_patch_is_rejected(
 
 
 async def test_status_changes_only_through_its_subresource(server: FakeApiServer, http: Http):
-    """When either the status subresource or the main resource is written, it should leave the other unchanged."""
+    """When a request changes both spec and status, the fake API server should store only the status if the request went
+    to `/status`, and only the spec if it went to the main resource.
+    """
     created = server.create(WIDGETS, widget("a", n=1))
     body = created | {"status": {"ready": True}, "spec": {"n": 9}}
     status, one = await http("PUT", f"{PATH}/a/status", body)
@@ -287,7 +299,9 @@ async def test_status_is_an_ordinary_field_without_the_subresource(server: FakeA
 
 
 async def test_delete_removes_the_object_and_returns_a_status(server: FakeApiServer, http: Http):
-    """When an object without finalizers is deleted, it should be gone, with the Status a real server gives."""
+    """When a client deletes a custom resource that has no finalizers, the fake API server should remove it immediately
+    and respond with a `Status` object that reports success.
+    """
     uid = server.create(WIDGETS, widget("a"))["metadata"]["uid"]
     assert await http("DELETE", f"{PATH}/a") == (
         200,
@@ -383,7 +397,9 @@ async def test_validator_applies_to_all_writes_except_put_raw(server: FakeApiSer
 
 
 async def test_unsupported_method_gets_405(server: FakeApiServer, http: Http):
-    """When a path does not support an HTTP method, the request should get 405."""
+    """When a request uses an HTTP method that its path does not support, such as PUT on a collection, the fake API
+    server should respond with 405.
+    """
     server.create(WIDGETS, widget("a"))
     for method, path in (
         ("POST", f"{PATH}/a"),
@@ -411,7 +427,9 @@ async def test_all_resources_share_one_version_counter(server: FakeApiServer):
 
 
 async def test_kubernetes_asyncio_client_works(server: FakeApiServer):
-    """When kubernetes-asyncio's generated APIs are used, they should read and write built-in and custom objects."""
+    """When the kubernetes_asyncio client is pointed at the fake API server, ordinary `CoreV1Api` and `CustomObjectsApi`
+    calls, such as create and patch, should work.
+    """
     from kubernetes_asyncio import client, watch
 
     async with server.api_client() as api:
@@ -504,8 +522,8 @@ async def test_terminating_namespace_rejects_only_new_objects(server: FakeApiSer
     ],
 )
 async def test_malformed_metadata_is_always_rejected(server: FakeApiServer, http: Http, meta: dict):
-    """When metadata is malformed, such as a label value of 64 characters, both a POST and a `server.create` call should
-    fail with 422.
+    """When an object has malformed metadata, such as a 64-character label value, the fake API server should reject it
+    with 422, whether a client POSTs it or a test inserts it with `FakeApiServer.create`.
     """
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == 422
@@ -525,8 +543,8 @@ async def test_malformed_metadata_is_always_rejected(server: FakeApiServer, http
 async def test_direct_writes_accept_metadata_that_http_rejects(
     server: FakeApiServer, http: Http, meta: dict, status: int
 ):
-    """When metadata is invalid, such as an owner reference without a name, a POST should be rejected. A direct
-    `server.create` call should store the object anyway, and a client should then be able to patch it.
+    """When a test inserts an object directly with `FakeApiServer.create`, the fake server should tolerate some invalid
+    metadata that it rejects over HTTP, such as an owner reference without a name.
     """
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == status
@@ -576,7 +594,9 @@ async def test_guessed_kind_accepts_any_capitalization(
     "content", [{"stringData": "a"}, {"stringData": {"a": 1}}, {"stringData": {"a": ""}, "data": "a"}]
 )
 def test_malformed_secret_is_rejected(content: dict):
-    """When the data of a Secret is not a map of strings, it should be rejected with 400."""
+    """When a Secret's `data` or `stringData` is not a map of strings, the fake API server should reject the Secret with
+    400.
+    """
     secrets = Resource.parse("secrets.v1")
     with pytest.raises(StatusError, match="400"):
         FakeCluster([secrets]).create(secrets, {"metadata": {"name": "a"}, **content})
@@ -594,8 +614,10 @@ async def test_delete_response_has_the_version_of_the_deletion(server: FakeApiSe
 
 @pytest.mark.parametrize(("old", "new"), [(1, True), (True, 1), (0, False), ([0], [False])])
 @pytest.mark.parametrize("kind", [MERGE, "application/apply-patch+yaml"])
-async def test_number_and_boolean_differ(http: Http, kind: str, old: object, new: object):
-    """When a write only replaces 1 with true or 0 with false, it should be stored as a change, as on a real server."""
+async def test_replacing_a_number_with_a_boolean_counts_as_a_change(http: Http, kind: str, old: object, new: object):
+    """When a patch only replaces 1 with true or 0 with false, the fake API server should store it as a change, even
+    though Python considers those values equal.
+    """
     await http("PATCH", f"{PATH}/a", widget("a", it=old), kind="application/apply-patch+yaml", fieldManager="first")
     await asyncio.sleep(5)
     _, changed = await http("PATCH", f"{PATH}/a", widget("a", it=new), kind=kind, fieldManager="first")
@@ -658,7 +680,9 @@ async def test_merge_patch_may_be_any_mapping(server: FakeApiServer):
 
 
 async def test_put_of_a_service_needs_no_resource_version(server: FakeApiServer, http: Http):
-    """When a Service is replaced without a `resourceVersion`, it should be accepted."""
+    """When a client replaces a Service with a PUT that has no `resourceVersion`, the fake API server should accept the
+    request.
+    """
     server.add_resource(SERVICES)
     server.create(SERVICES, {"metadata": {"name": "a"}})
     body = {"metadata": {"name": "a"}, "spec": {"ports": [{"port": 80}]}}

@@ -250,10 +250,9 @@ async def test_delay_postpones_the_normal_response(server: FakeApiServer, http: 
     assert loop_time() == 1030
 
 
-async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
-    """When a test injects several faults into one watch, the fake API server should pass the events through the last
-    fault first. With "delay 5 s", "drop event a" and "close after two events", only b of the events a, b and c should
-    arrive, after 5 s.
+async def test_faults_injected_into_one_watch_all_take_effect(server: FakeApiServer, http: Http):
+    """When a test tells the fake API server to delay a watch, drop its first event and close it after the second, all
+    three faults should apply: only the second event arrives, after the delay.
     """
     for name in "abc":
         server.create(WIDGETS, widget(name))

@@ -22,8 +22,8 @@ async def test_async_server_adds_no_status_by_default(options, status):
 
 @pytest.mark.parametrize(("options", "status"), [({}, PENDING), ({"initial_status": False}, None)])
 def test_threaded_server_adds_a_status_by_default(options, status):
-    """When `FakeApiServer` is started with a plain `with`, a new pod should get a Pending status unless
-    `initial_status=False` is given.
+    """When `FakeApiServer` runs in a background thread for a synchronous test, it should give each new pod a Pending
+    status, unless the test passes `initial_status=False`.
     """
     with FakeApiServer([PODS], **options) as server:
         assert server.create(PODS, NEW).get("status") == status
@@ -39,9 +39,8 @@ def test_threaded_server_adds_a_status_by_default(options, status):
         (PODS, {"spec": {"containers": [{"resources": {"limits": {"cpu": "much"}}}]}}, {"phase": "Pending"}),
     ],
 )
-def test_direct_create_keeps_its_status_and_accepts_a_malformed_spec(resource, content, status):
-    """When the fake API server gives new objects a default status (`initial_status=True`), `server.create` should keep
-    a status that the caller supplies. A pod's default status is computed from its spec, but a malformed spec should
-    still result in the phase Pending.
+def test_default_status_is_added_only_if_the_test_supplies_none(resource, content, status):
+    """When a test creates a pod in a `FakeApiServer(initial_status=True)`, the server should default the status to
+    Pending only if the test supplied none. A malformed pod spec should not break this.
     """
     assert FakeApiServer([resource], initial_status=True).create(resource, NEW | content).get("status") == status

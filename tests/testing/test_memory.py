@@ -92,7 +92,9 @@ async def test_pages_come_from_one_snapshot_until_it_expires(source: FakeListerW
 
 
 async def test_future_version_raises_version_too_large(source: FakeListerWatcher):
-    """When a list requests a future version, it should raise an ApiError with `version_too_large`."""
+    """When `FakeListerWatcher` is asked to list at a resourceVersion that it has not reached yet, it should raise a 504
+    ApiError with `version_too_large` set.
+    """
     with pytest.raises(ApiError) as caught:
         await source.list(ListOptions(resource_version="99"))
     assert caught.value.version_too_large
@@ -124,7 +126,9 @@ async def test_watch_delivers_changes_until_its_timeout(source: FakeListerWatche
 
 
 async def test_leaving_a_selector_is_delivered_as_a_deletion():
-    """When an object stops matching the selectors, the watch should deliver a deletion."""
+    """When a `FakeListerWatcher` watches with a label selector and an object's labels stop matching, the watch should
+    report that object as deleted.
+    """
     source = FakeListerWatcher(WIDGETS, namespace="team-a", label_selector="x=1", field_selector="metadata.name!=c")
     async with source.watch(WatchOptions(resource_version="1", timeout=5)) as events:
         source.create("a", 1, namespace="team-a", labels={"x": "1"})
@@ -161,7 +165,9 @@ async def test_streaming_list_delivers_objects_then_the_end_bookmark(source: Fak
 
 
 async def test_bookmarks_are_sent_periodically_and_on_request():
-    """When `bookmark_period` is set or `bookmark` is called, the watch should deliver bookmarks."""
+    """When a `FakeListerWatcher` is created with `bookmark_period=60`, it should send its watches a bookmark every 60
+    seconds, and also whenever a test calls its `bookmark` method.
+    """
     source = FakeListerWatcher(WIDGETS, bookmark_period=60)
     async with source.watch(WatchOptions(resource_version="1", timeout=130)) as events:
         source.bookmark("77")
@@ -209,7 +215,9 @@ async def test_dropped_watch_ends_after_its_pending_events(source: FakeListerWat
 
 
 async def test_compaction_expires_older_watches(source: FakeListerWatcher):
-    """When the history is compacted, both new and open watches at an older version should fail with 410."""
+    """When a test simulates an etcd compaction with `FakeListerWatcher.compact`, watches at an older resourceVersion
+    should fail with 410, whether they are already open or start later.
+    """
     async with source.watch(WatchOptions(resource_version="1")) as events:
         source.create("a")
         source.compact()
@@ -222,9 +230,9 @@ async def test_compaction_expires_older_watches(source: FakeListerWatcher):
     assert caught.value.expired
 
 
-async def test_list_skips_nameless_objects_and_has_placeholders_for_invalid_ones(source: FakeListerWatcher):
-    """When a test declares an object invalid, `FakeListerWatcher` should return a placeholder instead of that object in
-    lists and watches. An object without a name should be left out of the list and only counted.
+async def test_invalid_objects_are_flagged_and_nameless_objects_are_skipped(source: FakeListerWatcher):
+    """When a test makes `FakeListerWatcher` simulate an object that fails validation, lists and watches should report
+    that object as invalid instead of returning its content. Lists should skip an object that has no name.
     """
     source.create("a")
     source.create("b")
@@ -335,9 +343,9 @@ async def test_writes_default_to_the_namespace_of_the_source() -> None:
     assert source.create("b", namespace="other").key == "other/b"
 
 
-async def test_periodic_bookmark_skips_no_change():
-    """When an object is created while a watch's consumer is busy and a periodic bookmark is overdue, the watch should
-    deliver the bookmark and then the new object.
+async def test_overdue_bookmark_does_not_cause_a_lost_event():
+    """When a `FakeListerWatcher` watch has both a periodic bookmark and a newly created object to deliver, the bookmark
+    should not advance the resourceVersion past that object, and the object should still arrive.
     """
     source = FakeListerWatcher(WIDGETS, bookmark_period=5)
     source.create("a")

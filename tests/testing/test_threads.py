@@ -38,7 +38,9 @@ def named(name):
 
 
 def test_concurrent_writes_reach_a_watch_in_order(threaded):
-    """When several threads write at once, a watch should get every event, in the order of the versions."""
+    """When several threads create objects in the fake API server at the same time, a watch should receive every event,
+    in resourceVersion order.
+    """
     with connection(threaded) as client, ThreadPoolExecutor(4) as pool:
         client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
         watch = client.getresponse()
@@ -136,8 +138,8 @@ def test_informer_on_another_loop_sees_direct_writes(threaded):
 
 
 def test_exit_stops_the_thread_and_allows_reuse():
-    """When a `with server:` block exits while a watch is open, the server's background thread should stop, and the
-    server should be usable in another `with` block.
+    """When a `with FakeApiServer(...)` block exits while a watch is open, the server's background thread should stop,
+    and the same server should be usable in another `with` block.
     """
     before, server = set(threading.enumerate()), FakeApiServer([CONFIG_MAPS])
     for name in ("first", "second"):
@@ -152,7 +154,9 @@ def test_exit_stops_the_thread_and_allows_reuse():
 
 
 def test_failed_start_leaves_no_thread(threaded):
-    """When `with server:` fails because the port is taken or the server is already running, it should leak no thread."""
+    """When a `FakeApiServer` fails to start because its port is taken or it is already running, the failed attempt
+    should not leak a background thread.
+    """
     before = set(threading.enumerate())
     with pytest.raises(OSError, match="bind"), FakeApiServer(port=int(threaded.url.rpartition(":")[2])):
         pass

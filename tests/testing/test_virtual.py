@@ -39,7 +39,9 @@ async def test_sleep_is_virtual():
 
 @given(delays=st.lists(st.integers(0, 10**9).map(lambda ms: ms / 1000), max_size=20))
 def test_timers_fire_in_order(delays: list[float]):
-    """When timers are set in any order, they should fire in the order of their due times, each at its time."""
+    """When several tasks call `asyncio.sleep` on the library's virtual-time event loop, they should wake shortest sleep
+    first, each at the correct simulated time.
+    """
 
     async def main() -> list[float]:
         fired: list[float] = []
@@ -216,9 +218,8 @@ def test_deadlock_is_seen_with_an_idle_server():
 
 
 def test_hung_executor_job_raises_deadlock_error():
-    """When an `asyncio.to_thread` call hangs, the test event loop `VirtualTimeLoop` should raise DeadlockError after a
-    configurable real-time limit. The error should mention `wait_for_threads`, the option that pauses the loop's
-    simulated clock during such calls.
+    """When an `asyncio.to_thread` call never returns, the event loop for tests, `VirtualTimeLoop`, should raise
+    DeadlockError after a time limit instead of hanging the test forever.
     """
     release = threading.Event()
 

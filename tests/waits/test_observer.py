@@ -150,10 +150,9 @@ async def test_final_list_honors_retry_after(responses, seconds) -> None:
         (busy(message="storage is (re)initializing: failed to decrypt"), 1),
     ],
 )
-async def test_final_list_fails_when_no_retry_can_succeed_in_time(response, lists) -> None:
-    """When every LIST fails, `wait_for_deletion(timeout=0)` should raise SyncError within the ten seconds that it
-    allows for checking the object once. If a retry cannot succeed in that time, as after a 403 or `Retry-After: 60`,
-    the call should fail immediately.
+async def test_one_time_deletion_check_gives_up_when_every_list_fails(response, lists) -> None:
+    """When `wait_for_deletion` is used as a one-time check (`timeout=0`) and every LIST fails, it should raise
+    SyncError after retrying briefly. If a quick retry cannot help, as after a 403, it should raise immediately.
     """
     async with serving_a_job() as (server, api):
         server.faults.add(match("list"), response, times=None)
@@ -232,9 +231,9 @@ async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tm
     assert [record.levelname for record in caplog.records] == ["WARNING"] * 2, "the failure and the recovery"
 
 
-async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None:
-    """When several `wait_for` calls would log the same warning within a minute, only the first should log it. This
-    limit does not apply at DEBUG level, or to ordinary informers.
+async def test_repeated_waits_log_the_same_warning_once_a_minute(caplog) -> None:
+    """When repeated `wait_for` calls run into the same API error, the warning about it should be logged only once a
+    minute, unless DEBUG logging is enabled.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS)
@@ -258,10 +257,9 @@ async def test_log_rate_limit_spares_informers_and_debug_logging(caplog) -> None
 
 @pytest.mark.parametrize("recreated", [False, True])
 @pytest.mark.parametrize("polling", [False, True])
-async def test_slow_condition_sees_the_state_of_a_deleted_object(recreated, polling) -> None:
-    """When a Job completes before the timeout of `wait_for`, the call should return the completed Job, even if the
-    caller's predicate is slow. Here the predicate finishes only after the timeout has expired and the Job has been
-    deleted.
+async def test_slow_predicate_does_not_miss_a_job_that_completed_in_time(recreated, polling) -> None:
+    """When a Job completes in time but is deleted while the caller's slow predicate is still running, `wait_for` should
+    return the completed Job instead of raising an error.
     """
 
     async def slowly(obj):

@@ -48,8 +48,8 @@ async def test_unchanged_state_is_not_evaluated_again() -> None:
 
 
 async def test_success_after_the_last_poll_is_found_at_the_timeout() -> None:
-    """When `wait_for` polls and the Job completes after the last poll, it should check once more at its timeout and
-    succeed.
+    """When `wait_for` is polling a Job that completes between the last poll and the timeout, the call should check one
+    final time and succeed.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")
@@ -75,9 +75,8 @@ async def test_polling_detects_creation_and_deletion() -> None:
 
 
 async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
-    """When `wait_for` polls because RBAC forbids watching, and listing then becomes forbidden too, the call should
-    report the 403 at its timeout. A call that is still waiting when both permissions are granted should switch to a
-    watch.
+    """When RBAC permissions change while `wait_for` is polling, the call should notice: it should report a 403 if
+    `list` is revoked, and switch to watching once it is allowed to.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")

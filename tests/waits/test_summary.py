@@ -101,7 +101,7 @@ def test_summary_omits_the_crash_of_a_recovered_container() -> None:
     [({}, 1, 1, True), ({}, 2, 1, False), ({}, 1, 2, False), ({"podManagementPolicy": "Parallel"}, 1, 1, False)],
 )
 def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, blocked) -> None:
-    """When a pod that is not Ready blocks the rollout of an awaited StatefulSet, the one-line status summary should
+    """When a StatefulSet's rollout is stuck on a pod that is not Ready, the text for `wait_for`'s timeout error should
     advise deleting that pod.
     """
     status = {"replicas": 2, "updatedReplicas": updated, "readyReplicas": ready}
@@ -110,9 +110,8 @@ def test_blocked_stateful_set_suggests_deleting_the_pod(spec, updated, ready, bl
 
 @pytest.mark.parametrize(("partition", "updated", "named"), [(2, 2, True), (2, 3, False), (0, 2, False), (3, 2, False)])
 def test_pod_below_the_partition_suggests_lowering_it(partition, updated, named) -> None:
-    """When `wait_for` times out on a rolled-back StatefulSet that still has an outdated pod, the error message should
-    suggest lowering `rollingUpdate.partition`. The suggestion should be omitted if the partition is 0 or covers every
-    pod.
+    """When a StatefulSet was rolled back but its `rollingUpdate.partition` keeps one pod on the abandoned revision, the
+    text for `wait_for`'s timeout error should suggest lowering the partition.
     """
     spec = {"updateStrategy": {"rollingUpdate": {"partition": partition}}}
     status = {"replicas": 3, "updatedReplicas": updated, "currentRevision": "a", "updateRevision": "a"}

@@ -202,8 +202,8 @@ async def test_model_decodes_the_object_or_raises_quarantined_error() -> None:
 
 
 async def test_malformed_object_is_not_reported_as_deleted() -> None:
-    """When the API server returns an object as malformed JSON, `wait_for_deletion` should report the object as invalid
-    with a QuarantinedError, instead of treating it as deleted.
+    """When the API server returns a Job with readable metadata but broken JSON in its spec, `wait_for_deletion` should
+    raise an error about the invalid JSON instead of treating the Job as deleted.
     """
     async with serving_a_job() as (server, api):
         raw = b'{"metadata":{"name":"bad","namespace":"shop","uid":"1","resourceVersion":"1"},"spec":tru}'
@@ -335,8 +335,8 @@ async def test_wait_for_deletion_waits_for_finalizers_and_names_them() -> None:
 
 
 async def test_wait_for_deletion_returns_when_the_object_is_replaced() -> None:
-    """When the object is replaced by another with the same name and a new UID, before or during the call,
-    `wait_for_deletion` should return.
+    """When a Job is deleted and recreated under the same name while `wait_for_deletion` waits for it, the call should
+    return, because the new UID shows that the original Job is gone.
     """
     async with serving_a_job() as (server, api):
         uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]

@@ -298,8 +298,8 @@ async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("setting", ["cert_file", "key_file"])
 async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, authority, setting):
-    """When the `cert_file` or `key_file` of an official ApiClient starts with `~`, its asyncio adapter `Borrowed`
-    should raise ConfigError, because the official client does not expand that tilde either.
+    """When this library is given an official `kubernetes` ApiClient whose `cert_file` or `key_file` starts with `~`, it
+    should raise ConfigError instead of expanding the tilde. The official client fails on such a path too.
     """
     issued = authority.issue("me")
     files = {"ssl_ca_cert": authority.root.cert, "cert_file": issued.cert, "key_file": issued.key}
@@ -313,8 +313,8 @@ async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, auth
 
 
 async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
-    """When the CA file of an official ApiClient is deleted, its asyncio adapter `Borrowed` should keep the old CA and
-    warn once. Once a new CA is written to that file, the adapter should trust the new CA.
+    """When this library uses the settings of an official `kubernetes` ApiClient and the CA file is deleted, it should
+    keep trusting the old CA until a new file appears, and then trust the new CA.
     """
     other, file = Authority.create(path.with_name("other")), path.with_name("ca.crt")
     file.write_bytes(authority.root.cert.read_bytes())
@@ -333,9 +333,8 @@ async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
 @pytest.mark.long
 @pytest.mark.parametrize("no_proxy", [None, "other.test", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8", "*"])
 async def test_proxy_use_matches_the_official_client(server, authority, no_proxy):
-    """When an official ApiClient has `proxy` and `no_proxy` settings, its asyncio adapter `Borrowed` should use the
-    proxy exactly when the client does. The proxy should not see the bearer token, nor the API server the proxy
-    password.
+    """When this library is given an official `kubernetes` ApiClient with `proxy` and `no_proxy` settings, it should use
+    the proxy in exactly the same cases as that client.
     """
     heads = []
     async with (
@@ -354,8 +353,8 @@ async def test_proxy_use_matches_the_official_client(server, authority, no_proxy
 
 
 async def test_proxy_headers_are_sent_with_plain_http_requests(server):
-    """When an official ApiClient reaches an `http://` API server through a proxy, its asyncio adapter `Borrowed` should
-    put `proxy_headers` on the request itself, because there is no CONNECT request to carry them.
+    """When this library is given an official `kubernetes` ApiClient with a proxy and an `http://` server, it should
+    send the client's `proxy_headers` on the request itself, because plain HTTP has no CONNECT request to carry them.
     """
     client = official_client("http://127.0.0.1:1", proxy=server.url, proxy_headers=PROXY_PASSWORD)
     assert await ask_borrowed(client)
@@ -430,9 +429,8 @@ def test_unsupported_settings_are_rejected(message):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 async def test_client_used_for_pod_exec_is_accepted(server):
-    """When the library is given an official `kubernetes` ApiClient during or after a pod exec, it should accept that
-    client. It normally rejects clients with patched request methods, but `kubernetes.stream` patches one for every
-    exec.
+    """When this library is given an official `kubernetes` ApiClient during or after a pod exec, it should accept the
+    client, even though `kubernetes.stream` monkeypatches the client to run the exec.
     """
     servers = []
     subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})

@@ -53,8 +53,8 @@ async def test_sender_and_api_client_send_the_same_request(server, path, method,
 
 
 async def test_changed_token_file_is_reloaded(server, path):
-    """When a kubeconfig's `tokenFile` changes, the library's built-in HTTP client should use the new token within a
-    minute or after a 401. The reload should also work in a copy of the client that has its own connection pool.
+    """When the token in a kubeconfig's `tokenFile` changes, this library's HTTP client should pick up the new token
+    within a minute, or immediately after a 401.
     """
     file = path.with_name("token")
     file.write_text("1\n")
@@ -76,8 +76,8 @@ async def test_changed_token_file_is_reloaded(server, path):
 
 @pytest.mark.parametrize("kind", SENDERS)
 async def test_rotated_client_certificate_is_used_once_its_key_matches(server, path, authority, kind):
-    """When the client certificate file is rotated before its private key file, the HTTP clients `open_sender()` and
-    `Borrowed()` should keep using the old pair until the new key is written. Open watches should survive the switch.
+    """When a client certificate file is rotated before its private key file, this library's HTTP client should keep
+    using the old pair until the new key is written. Open watches should survive the switch.
     """
     old, new = authority.issue("old"), authority.issue("new")
     async with tls_front(server.url, authority.server_context()) as front:
@@ -127,10 +127,9 @@ async def test_many_watches_do_not_block_other_requests(path, kind):
         assert len(await asyncio.gather(*(anext(aiter(watch)) for watch in watches))) == 200
 
 
-async def test_config_error_matches_connect_and_leaks_no_secret(path):
-    """When a kubeconfig's `tokenFile` is missing, opening the library's built-in HTTP client should raise the same
-    ConfigError as opening an ApiClient with `connect()`. No local variable in the traceback should contain the
-    kubeconfig's password.
+async def test_missing_token_file_raises_without_leaking_a_password(path):
+    """When a kubeconfig contains a password and names a `tokenFile` that does not exist, connecting should raise a
+    ConfigError whose traceback does not expose the password in any local variable.
     """
     write(path, me={"tokenFile": "missing", "password": "s3cret"})
     with pytest.raises(ConfigError) as expected:
@@ -164,8 +163,8 @@ print(main(["scan", "pods"]), *sorted({"kubernetes_asyncio", "yaml"} & sys.modul
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["pod", "pod without a token", "kubeconfig"])
 def test_connecting_does_not_import_kubernetes_asyncio(path, authority, place):
-    """When a Manager with `lazy_api=True` or a CLI command loads its cluster configuration, it should not import
-    kubernetes-asyncio, even if the command fails to connect.
+    """When the CLI connects to a cluster, it should use the built-in HTTP client and avoid the slow import of
+    kubernetes-asyncio. So should an operator that opts in with `Manager(lazy_api=True)`.
     """
     variables = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "1"}
     path.with_name("ca.crt").write_bytes(authority.root.cert.read_bytes())

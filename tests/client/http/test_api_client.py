@@ -109,7 +109,9 @@ async def test_expired_token_calls_on_unauthorized(server: FakeApiServer, api: A
 
 
 async def test_refresh_hook_runs_before_every_request(server: FakeApiServer, api: Any) -> None:
-    """When the client refreshes its token itself before each request, every request should carry the fresh one."""
+    """When a user's ApiClient has an async `refresh_api_key_hook`, each LIST request should run that hook first and
+    carry the token that it sets.
+    """
     if not inspect.iscoroutinefunction(api.configuration.get_api_key_with_prefix):
         pytest.skip("kubernetes-asyncio before 33.3 awaits no hook; a plain one is in test_f20_token_rotation.py")
     asked = 0
@@ -147,11 +149,11 @@ async def test_trailing_newline_is_stripped_from_the_token(client: str, server: 
     ],
     ids=["403", "410", "proxy", "reset", "silence"],
 )
-async def test_both_clients_report_the_same_errors(
+async def test_failed_list_raises_api_error_with_either_client_package(
     server: FakeApiServer, api: Any, fault: Any, status: int, reason: str
 ) -> None:
-    """When the server rejects a list or disconnects, ApiListerWatcher should raise an ApiError with the same status and
-    reason for kubernetes-asyncio and for `kubernetes.aio`.
+    """When a LIST is rejected, cut off or never answered, the caller should get an ApiError that identifies the
+    failure, regardless of which async Kubernetes client package is in use.
     """
     server.create(WIDGETS, {"metadata": {"name": "a"}})
     server.faults.add(match("list"), fault)
@@ -260,7 +262,9 @@ def test_exception_without_a_status_is_not_a_server_response(client: str) -> Non
 
 
 async def test_unconfigured_client_is_rejected(client: str) -> None:
-    """When a client has no server address, it should raise a ValueError that says to load a configuration first."""
+    """When an InformerFactory or ApiListerWatcher is created from an ApiClient without a server address, the
+    constructor should raise a ValueError that says to load a configuration first.
+    """
     async with open_client(client, "") as api:
         for take in (InformerFactory, lambda api: ApiListerWatcher(api, WIDGETS)):
             with pytest.raises(ValueError, match=r"has no server address; load a configuration before"):

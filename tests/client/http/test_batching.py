@@ -40,8 +40,8 @@ async def delays(pauses: Sequence[float], size: int = 10, work: float = 0) -> li
 
 @pytest.mark.parametrize("pauses", [[0.01] * 20, [1, 0.001, 0.001, 0.001] * 6], ids=["steady", "a few at a time"])
 async def test_a_quiet_stream_is_read_at_once(pauses: list[float]) -> None:
-    """When watch events arrive 10 ms apart, or in bursts of only four, the watch should deliver each event at once
-    instead of holding it back for a batch.
+    """When watch events arrive at a low rate or in small bursts, each should be delivered immediately. Only busy
+    watches are read in batches to save CPU time.
     """
     assert max(await delays(pauses)) == 0
 

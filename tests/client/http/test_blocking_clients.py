@@ -119,8 +119,8 @@ class OtherTransport(OldClient):
     ],
     ids=lambda client: type(client).__name__,
 )
-def test_client_that_may_return_an_awaitable_is_accepted(client):
-    """When a client only resembles the official blocking client, as an async adapter or an AsyncMock does,
-    `find_api_client` should accept it instead of rejecting it as blocking.
+def test_async_wrapper_or_mock_is_not_mistaken_for_a_blocking_client(client):
+    """When a user passes an async wrapper or an AsyncMock as the ApiClient, this library's asyncio API should accept
+    it, instead of mistaking it for the official blocking client.
     """
     assert find_api_client(client) is client

@@ -98,8 +98,8 @@ def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes
 def test_rest_returns_the_line_and_the_remaining_body(
     lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject
 ) -> None:
-    """When the line reader of a watch response has yielded a line, `rest(line)` should return that line and the
-    remaining body, so that a multi-line error response can be parsed.
+    """When code stops reading a watch response line by line and asks for the rest, it should get the current line and
+    everything after it. This allows a multi-line error response to be parsed.
     """
     lines = [line for line in lines if line not in (b"", b"\r")] or [b"x"]
     at = data.draw(st.integers(0, len(lines) - 1))
@@ -287,7 +287,9 @@ async def test_slow_reader_gets_every_byte_after_the_connection_closes(
 
 
 async def test_read_ahead_is_bounded() -> None:
-    """When the caller is not reading a large LIST response, `Body` should buffer only part of the response in memory."""
+    """When a large LIST response arrives and the caller is not reading it yet, the HTTP client should buffer only part
+    of it in memory.
+    """
     async with answer(text := rows(6_000), "chunks", "identity") as response:
         Body(response, WHAT, seconds=10, since=0)
         await asyncio.sleep(1)

@@ -145,8 +145,8 @@ async def test_token_of_another_subject_is_not_adopted(
 
 
 async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, server: FakeApiServer, home: Home) -> None:
-    """When a token gets a 401 and the kubeconfig has several users for that server, the token should be refreshed only
-    if it can be traced to exactly one user. With two exec plugin users, for example, it should stay unchanged.
+    """When a token gets a 401 and could have come from either of two kubeconfig users, the client should not refresh
+    it, because that might switch identities. With only one candidate, it should load that user's token.
     """
     home.token.write_text("fresh")
     server.tokens = {"fresh"}

@@ -68,7 +68,9 @@ async def test_watches_do_not_exhaust_the_connection_pool(
 async def test_custom_session_applies_to_every_request(
     package: str, change: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the caller's session adds a header, it should be sent with every list, watch and Lease request."""
+    """When a user configures an ApiClient's aiohttp session to add a header, every list, watch and leader election
+    request should carry that header.
+    """
     isolate(monkeypatch, tmp_path)
 
     async def sign(_session: object, _context: object, request: aiohttp.TraceRequestStartParams) -> None:

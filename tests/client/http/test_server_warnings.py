@@ -13,8 +13,8 @@ WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
 
 
 async def test_repeated_warning_is_logged_once_per_resource(caplog):
-    """When the API server repeats a Warning header such as "v1 is deprecated", the client should log it once per
-    resource. For a sensitive resource, a warning that may quote a value should be redacted.
+    """When the API server repeats a Warning header such as "v1 is deprecated" on several requests for the same resource
+    type, the client should log it only once.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for verb, header in (

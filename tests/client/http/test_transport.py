@@ -236,7 +236,9 @@ async def test_missing_response_headers_time_out(server: FakeApiServer) -> None:
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
 async def test_disconnect_before_the_response_is_a_connection_error(server: FakeApiServer, end: End) -> None:
-    """When the connection breaks before the response, it should raise a connection error."""
+    """When the server drops the connection before it responds to a GET, the request should raise an ApiError that says
+    "ConnectionError" and has no HTTP status.
+    """
     server.faults.add(match("list"), faults.NoAnswer(end), times=2)  # aiohttp itself sends a GET once more
     async with server.api_client() as api:
         with pytest.raises(ApiError, match="ConnectionError: list widgets: ") as caught:

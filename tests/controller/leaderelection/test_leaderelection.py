@@ -89,7 +89,9 @@ async def candidates(*apis: Any, **settings: Any) -> AsyncIterator[list[Candidat
 
 
 async def test_standby_takes_over_a_released_lease(server: FakeApiServer, api: Any) -> None:
-    """When a leader ends, it should release the lease, and a standby should lead within `retry_period`."""
+    """When the leader shuts down cleanly, it should release the Lease, and a standby replica should become the leader
+    within one retry period.
+    """
     async with candidates(api, api) as both:
         await asyncio.sleep(60)
         first, second = sorted(both, key=lambda one: one.since is None)
@@ -119,7 +121,9 @@ async def test_lease_is_released_if_the_block_raises(server: FakeApiServer, api:
 
 
 async def test_lease_has_the_fields_that_client_go_writes(server: FakeApiServer, api: Any) -> None:
-    """When a Go program reads the lease, it should find what client-go writes, field for field."""
+    """When `LeaderElector` acquires, renews and releases a Lease, it should write the same fields in the same format as
+    client-go does.
+    """
     hold(server, "")
     async with LeaderElector(api, "operator", identity="me").lead():
         first = lease(server)
@@ -282,8 +286,8 @@ async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, 
 async def test_response_just_before_the_deadline_renews_the_lease(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a slow Lease renewal succeeds just before the renew deadline, the leader should keep its leadership, even
-    though the retries it started meanwhile hang. The leader should log "no answer" only once.
+    """When a Lease renewal is so slow that it succeeds only just before the renew deadline, the leader should keep its
+    leadership.
     """
     async with LeaderElector(api, "operator").lead() as leadership:
         server.faults.add(match("update", LEASES), faults.Delay(7.9))
@@ -294,9 +298,9 @@ async def test_response_just_before_the_deadline_renews_the_lease(
     assert caplog.text.count("tries again: no answer") == 1
 
 
-async def test_leader_recognizes_its_record_after_many_rejected_writes(server: FakeApiServer) -> None:
-    """When over a hundred Lease updates in a row get a 503 before the renew deadline while reads succeed, the leader
-    should still recognize the stored Lease as its own and remain the leader.
+async def test_leader_survives_many_failed_renewals_within_the_deadline(server: FakeApiServer) -> None:
+    """When over a hundred Lease renewals in a row get a 503, but the server recovers before the renew deadline, the
+    leader should keep its leadership.
     """
     async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
         rule = server.faults.add(match("update", LEASES), TROUBLES["503"], times=110)
@@ -308,8 +312,8 @@ async def test_leader_recognizes_its_record_after_many_rejected_writes(server: F
 async def test_rejected_renewals_cause_few_requests_and_log_lines(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When every request to renew the Lease gets a 429, the leader should send at most ten requests before losing its
-    leadership. It should log one warning for the failed update and one for the failed GETs.
+    """When every request for the Lease gets a 429, the leader should not flood the server or the log. It should send at
+    most ten requests and log "could not renew" only twice.
     """
     with pytest.raises(NotLeaderError):
         async with server.api_client() as api, LeaderElector(api, "operator").lead():
@@ -405,8 +409,10 @@ async def test_leader_recreates_a_deleted_lease(server: FakeApiServer, api: Any)
 
 
 @pytest.mark.long
-async def test_only_one_of_two_processes_with_the_same_identity_leads(server: FakeApiServer, api: Any) -> None:
-    """When two processes have the same identity, such as a restarted container, they should not both lead."""
+async def test_only_one_of_two_candidates_with_the_same_identity_leads(server: FakeApiServer, api: Any) -> None:
+    """When two candidates compete for a Lease with the same holder identity, exactly one of them should become the
+    leader.
+    """
     async with candidates(api, api, identity="pod-0") as both:
         await asyncio.sleep(60)
         assert [one.since is None for one in both].count(True) == 1
@@ -477,8 +483,10 @@ async def test_silent_connection_is_replaced_before_the_deadline(server: FakeApi
         assert leader.until is None
 
 
-async def test_connections_are_closed_after_lead(server: FakeApiServer, api: Any) -> None:
-    """When `lead` ends, for a leader or a standby, it should close its connections."""
+async def test_leaving_the_election_closes_all_connections(server: FakeApiServer, api: Any) -> None:
+    """When a leader and its standby replicas stop taking part in leader election, they should leave no connection to
+    the API server open.
+    """
     async with LeaderElector(api, "operator").lead():
         async with candidates(api, api):
             await asyncio.sleep(10)
@@ -536,7 +544,9 @@ async def test_lease_is_released_despite_a_late_renewal() -> None:
 )
 @pytest.mark.parametrize("verb", ["get", "update"])
 async def test_failed_release_is_retried(server: FakeApiServer, api: Any, trouble: Any, verb: str) -> None:
-    """When the first attempt to release the Lease fails, it should retry."""
+    """When a leader steps down and its first attempt to release the Lease fails, the leader should try again and
+    release the Lease.
+    """
     async with LeaderElector(api, "operator").lead():
         server.faults.add(match("update", LEASES), trouble, times=1)
         if verb == "get":
@@ -736,7 +746,9 @@ async def test_blocked_leader_calls_on_fatal_before_the_lease_expires(
 @pytest.mark.long
 @pytest.mark.real_time
 async def test_blocked_leader_exits_with_status_1_by_default(server: FakeApiServer) -> None:
-    """When a leader without `on_fatal` blocks the event loop, it should log the reason and exit with status 1."""
+    """When a leader cannot renew its Lease because its event loop is blocked, the process should by default log that it
+    is ending and exit with status 1.
+    """
     program = f"""
 import asyncio, time
 from kubernetes_asyncio.client import ApiClient, Configuration
@@ -772,8 +784,8 @@ def suspend(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
 async def test_suspension_past_the_deadline_ends_the_leadership(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
-    """When the leader's machine is suspended and resumes after the renew deadline, `leadership.check()` should raise
-    NotLeaderError at once, and the `lead` block should be cancelled.
+    """When the leader's machine wakes from an hour of suspension, long after the renew deadline, `leadership.check()`
+    should raise NotLeaderError at once, and the leader's work should be cancelled.
     """
     fatal: list[str] = []
     async with candidates(api, on_fatal=fatal.append) as [leader]:
@@ -792,11 +804,11 @@ async def test_suspension_past_the_deadline_ends_the_leadership(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
-async def test_short_suspension_only_counts_toward_the_deadline(
+async def test_leader_survives_a_short_suspension_unless_renewals_are_failing(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the leader's machine is suspended for 5 s, the leader should keep its leadership, whatever the wall clock
-    shows afterwards. If Lease renewals are failing, the suspended time should count toward the renew deadline.
+    """When the leader's machine is suspended for only 5 s, the leader should keep its leadership. If Lease renewals are
+    failing at the time, those 5 s should still count toward the renew deadline.
     """
     async with candidates(api) as [leader]:
         await asyncio.sleep(1)

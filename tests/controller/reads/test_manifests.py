@@ -133,8 +133,8 @@ async def install_and_ask(context, definition=None):
 
 
 async def test_waits_until_a_written_crd_is_established(server):
-    """When a reconcile applies a CRD that takes five seconds to be established, `Context.resource_for` should wait for
-    its kind. Repeating the apply and the lookup should send no more discovery requests.
+    """When a reconcile applies a CRD and immediately looks up the new kind in API discovery with
+    `Context.resource_for`, the lookup should wait until the CRD is established and then succeed.
     """
 
     def slowly(context):
@@ -149,8 +149,8 @@ async def test_waits_until_a_written_crd_is_established(server):
 
 
 async def test_gives_up_on_a_crd_that_is_never_established(server):
-    """When a reconcile applies a CRD that is never established, `Context.resource_for` should raise after waiting 13 s
-    for its kind. Once the CRD reports NamesAccepted=False, the call should raise without waiting.
+    """When a reconcile applies a CRD that never becomes established, looking up the new kind in API discovery with
+    `Context.resource_for` should fail after 13 s instead of waiting forever.
     """
     async with stepping(server) as step:
         assert "its CRD was not established within 13 s" in str(await step(install_and_ask))
@@ -182,9 +182,9 @@ async def test_recreated_crd_replaces_the_cached_resource(server):
         assert not (await step(lambda context: install_and_ask(context, crd(scope="Cluster")))).namespaced
 
 
-async def test_result_is_sensitive_if_the_informers_resource_is(server):
-    """When an informer's `Resource` has `sensitive=True`, which keeps values out of logs, `Context.resource_for` should
-    return an equally sensitive `Resource` for a manifest of that kind.
+async def test_resource_lookup_keeps_the_setting_that_hides_values_from_logs(server):
+    """When an informer's resource is marked `sensitive=True` to keep its values out of logs, looking up that resource
+    by kind with `Context.resource_for` should return it with the same setting.
     """
     sensitive = Resource("gadgets.test", "v1", "gadgets", sensitive=True)
     server.add_resource(GADGETS)

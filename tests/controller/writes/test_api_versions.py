@@ -72,9 +72,8 @@ def is_apply(request):
 
 
 async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
-    """When a v1 `Context.apply` takes over fields that another field manager wrote in v1beta1, it should need only one
-    managedFields patch if both versions use the same field names. Any of those fields that the applied manifest omits
-    should be removed.
+    """When `Context.apply` takes over fields that another field manager wrote in an older API version, and the field
+    names have not changed since, it should transfer their ownership with a single patch to managedFields.
     """
     create(server, {"size": 2, "old": 1}, entry("old", "v1beta1", "size", "old"))
     async with stepping(server) as step:
@@ -83,8 +82,8 @@ async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
 
 
 async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
-    """When a v1 `Context.apply` takes over another field manager's v1alpha1 and v1beta1 fields, and the field names
-    differ between versions, it should patch managedFields once per old version.
+    """When another field manager owns fields in two older API versions that use different field names, `Context.apply`
+    should take those fields over one version at a time, patching managedFields once for each.
     """
     create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
     for version in ("v1alpha1", "v1beta1"):
@@ -97,9 +96,8 @@ async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
 
 
 async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog):
-    """When `Context.apply` takes over another field manager's field in order to remove it, but the server keeps the
-    field, the apply should hand ownership back, warn once and not retry. Here it is a defaulted field that exists only
-    in an older API version.
+    """When `Context.apply` is told to replace an old field manager, but cannot remove one of its fields because the
+    server defaults it, the apply should leave that field to the old manager and warn once.
     """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
@@ -113,9 +111,8 @@ async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog
 
 
 async def test_takeover_starts_with_the_api_version_of_the_operators_entry(server):
-    """When the operator's managedFields entry is still in v1beta1 and `Context.apply` takes over another field
-    manager's v1beta1 and v1 fields, the first managedFields patch should move only the v1beta1 fields. An entry can
-    name fields in only one API version.
+    """When the operator last applied an object as v1beta1 and now takes over another field manager's v1beta1 and v1
+    fields, it should take the v1beta1 fields first. A managedFields entry can hold only one API version.
     """
     ours = entry("websites", "v1beta1", "count", operation="Apply")
     create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
@@ -166,9 +163,9 @@ async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, an
         assert times[2] - times[1] >= 2
 
 
-async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
-    """When an apply that takes over another field manager's fields is stored, but its response is cut off, the operator
-    should keep its field ownership. It should not hand fields back as it does after a rejected apply.
+async def test_ownership_transfer_is_kept_if_only_the_apply_response_is_lost(server):
+    """When `Context.apply` takes over another field manager's fields and succeeds on the server, but the response is
+    lost, it should raise without rolling back the change of ownership.
     """
     create(server, {"old": 1}, entry("old", "v1", "old"))
     server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
@@ -179,8 +176,8 @@ async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
 
 
 async def test_failed_ownership_transfer_is_not_rolled_back(server):
-    """When the managedFields patch with which `apply(take_fields_of=...)` takes over fields gets a 500, the apply
-    should raise and send no rollback patch.
+    """When `Context.apply` tries to take over another field manager's fields by patching managedFields and gets a 500,
+    it should raise the error without attempting a rollback.
     """
     create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
@@ -191,8 +188,8 @@ async def test_failed_ownership_transfer_is_not_rolled_back(server):
 
 
 async def test_ownership_rollback_keeps_a_concurrent_edit(server):
-    """When `Context.apply` takes over another field manager's fields and the apply is then rejected, it should hand
-    back only those that nobody has edited meanwhile. A user who has edited a field should remain its owner.
+    """When `Context.apply` first takes ownership of another field manager's fields and then has its manifest rejected,
+    it should restore the previous ownership. A field that a user has edited in between should stay with that user.
     """
     ours = entry("websites", "v1", "size", "ours", operation="Apply")
     create(server, {"size": 1, "ours": 1, "a": 1, "b": 1}, entry("old", "v1", "a", "b"), ours)
@@ -262,8 +259,8 @@ async def test_unexplained_conversion_error_is_raised(server, situation):
 
 @pytest.mark.parametrize(("answer", "message"), [(FORBIDDEN, "allow `get` on pools"), (BROKEN, "broken$")])
 async def test_failed_read_for_a_repair_reports_its_cause(server, answer, message):
-    """When `Context.apply` needs to repair a managedFields entry of a removed API version but cannot read the object,
-    its error should say why: a missing `get` permission or a server error.
+    """When an apply fails because managedFields refers to a removed API version, and reading the object to fix that
+    also fails, `Context.apply` should report why the read failed, such as a missing `get` permission.
     """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
@@ -275,8 +272,8 @@ async def test_failed_read_for_a_repair_reports_its_cause(server, answer, messag
 
 @pytest.mark.parametrize("answer", [CONFLICT, FORBIDDEN])
 async def test_rejected_repair_is_retried_only_after_a_conflict(server, answer):
-    """When `Context.apply` patches managedFields to repair an entry of a removed API version and that patch gets a 409,
-    it should retry the apply. A 403 should be raised.
+    """When an apply fails because managedFields refers to a removed API version, `Context.apply` should send a patch to
+    fix managedFields. It should retry the apply if that patch gets a 409, but raise if it gets a 403.
     """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)

@@ -99,7 +99,9 @@ async def test_repeated_apply_is_skipped_only_if_the_cache_shows_it_is_a_noop(se
     ],
 )
 async def test_repeated_get_or_create_needs_at_most_one_read(server, cache, in_the_same_reconcile, later, restarted):
-    """When get_or_create is repeated, it should return the complete object from the cache or with a single read."""
+    """When `Context.get_or_create` is called again for a ConfigMap that it has already created, it should return the
+    ConfigMap with its data after at most one read from the API server.
+    """
 
     async def twice(context):
         await get_or_create(context)
@@ -139,10 +141,9 @@ async def test_unowned_apply_needs_no_read_or_precondition(server):
     ("further_owner", "options", "expected"),
     [(False, {}, "apply!"), (True, {}, "peek, apply!"), (False, {"take_fields_of": ["nobody"]}, "peek, apply!")],
 )
-async def test_stripped_managed_fields_are_read_only_if_needed(server, site, further_owner, options, expected):
-    """When the cache strips managedFields, `Context.apply` should read the live object first only if it needs them. It
-    needs them if the object also has an owner reference to someone else, or to take over another field manager's fields
-    (`take_fields_of=`).
+async def test_stripped_managed_fields_are_fetched_only_if_needed(server, site, further_owner, options, expected):
+    """When an informer strips managedFields from its cache, `Context.apply` should fetch them from the server only if
+    it needs them, for example to take over another field manager's fields.
     """
     other = server.create(WEBSITES, website("b"))
     references = [reference(site, controller=True), *([reference(other)] if further_owner else [])]
@@ -151,9 +152,9 @@ async def test_stripped_managed_fields_are_read_only_if_needed(server, site, fur
         assert await step.sends(applying(CHANGED, **options)) == expected
 
 
-async def test_uid_in_the_body_forces_a_live_ownership_check(server):
-    """When a manifest sets `metadata.uid`, `Context.apply` should check who owns the object with a live read instead of
-    the cache. The caller's UID replaces the precondition that normally guards against a stale cache.
+async def test_apply_reads_the_live_object_first_if_the_manifest_sets_a_uid(server):
+    """When a manifest sets `metadata.uid`, `Context.apply` should read the live object before writing, instead of
+    trusting the cache to show whether the object belongs to another controller.
     """
     async with stepping(server, owning()) as step:
         uid = (await step(applying())).uid
@@ -161,9 +162,8 @@ async def test_uid_in_the_body_forces_a_live_ownership_check(server):
 
 
 async def test_releasing_shared_fields_does_not_create_the_object(server):
-    """When a reconcile gives up its fields in a ConfigMap that does not exist, `Context.apply` should not create the
-    ConfigMap. Fields are given up by applying a name-only manifest with `shared=True` (one field manager per reconciled
-    object).
+    """When a reconcile applies a name-only manifest to withdraw its fields from a shared ConfigMap, but that ConfigMap
+    does not exist, `Context.apply` should not create it.
     """
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "peek 404"
@@ -171,9 +171,8 @@ async def test_releasing_shared_fields_does_not_create_the_object(server):
 
 
 async def test_releasing_shared_fields_of_a_cached_object_needs_no_read(server):
-    """When a reconcile gives up its fields in a cached ConfigMap, `Context.apply` should send the apply without reading
-    the ConfigMap first. Fields are given up by applying a name-only manifest with `shared=True` (one field manager per
-    reconciled object).
+    """When a reconcile applies a name-only manifest to withdraw its fields from a shared ConfigMap, and that ConfigMap
+    is cached, `Context.apply` should not read it from the server first.
     """
     async with stepping(server, owning()) as step:
         await step(applying(shared=True))
@@ -196,9 +195,9 @@ async def test_adopt_false_creates_an_object_deleted_since_it_was_read(server):
     assert owners(stored(server)) == ["a"]
 
 
-async def test_second_uncached_apply_builds_on_the_first_response(server):
-    """When a reconcile applies two different bodies to an uncached object, the second apply should take its
-    precondition from the first response, and need neither a read nor a retry.
+async def test_two_applies_to_an_uncached_object_need_only_two_requests(server):
+    """When one reconcile creates an uncached ConfigMap with `Context.apply` and then applies different data to it, each
+    call should send a single request, with no extra read and no conflict.
     """
 
     async def act(context):
@@ -261,8 +260,8 @@ async def test_apply_of_a_normalized_value_stays_a_noop(server):
 
 
 async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
-    """When another replica has applied new data to a ConfigMap, `Context.apply` should skip the same new data as a
-    no-op. Applying the old data afterwards should send a request, although it repeats this replica's last request.
+    """When an operator applies manifest A, later skips manifest B because another replica has already applied it, and
+    then returns to A, `Context.apply` should send A again instead of treating it as a no-op.
     """
     async with stepping(server, owning()) as step:
         await step(applying(owned=False))
@@ -298,8 +297,8 @@ async def test_a_skipped_apply_has_a_kind(server):
 
 @pytest.mark.parametrize(("answer", "expected"), [(FORBIDDEN, "list 403, apply!"), (BROKEN, "list 500")])
 async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer, expected):
-    """When only metadata is cached, a repeated `Context.apply` reads the object to detect a no-op. If that read gets a
-    403, the apply should be sent anyway. A 500 should be raised.
+    """When `Context.apply` reads an object to find out whether applying would change anything, and the read gets a 403,
+    it should apply anyway. If the read gets a 500, it should raise instead.
     """
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
@@ -339,9 +338,8 @@ async def test_apply_is_resent_if_responses_lack_managed_fields(server):
 
 
 async def test_apply_drops_its_precondition_after_five_conflicts(server):
-    """When a ConfigMap changes so often that `Context.apply` gets five 409s in a row, the next attempt should have no
-    resourceVersion precondition. Before that attempt, it should check that the reconciled object, which owns the
-    ConfigMap, still exists.
+    """When `Context.apply` uses optimistic concurrency on a constantly changing ConfigMap and gets five conflicts in a
+    row, it should retry without a resourceVersion precondition, so that the write finally succeeds.
     """
     async with stepping(server, owning()) as step:
         await step(applying())
@@ -350,9 +348,8 @@ async def test_apply_drops_its_precondition_after_five_conflicts(server):
 
 
 async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
-    """When an object is deleted after five conflicts have made `Context.apply` drop its resourceVersion precondition,
-    the apply should use a precondition again to recreate the object. That keeps it from overwriting an object that
-    someone else creates first.
+    """When a ConfigMap is deleted while `Context.apply` is retrying after many conflicts, the apply should recreate it
+    with a create-only request, which cannot overwrite a ConfigMap that someone else creates first.
     """
     actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
     async with stepping(server, owning()) as step:
@@ -395,8 +392,8 @@ async def test_unrelated_conflict_is_raised_after_one_read(server, exists):
 
 
 async def test_conflict_with_retry_after_is_retried_without_a_read(server):
-    """When `Context.apply` gets a 409 with a Retry-After header, it should resend the request without first reading the
-    live object, which it does after other conflicts.
+    """When `Context.apply` gets a 409 with a Retry-After header, it should simply resend the request, without reading
+    the object first.
     """
     server.faults.add(match(name="c"), faults.status_answer(409, "Conflict", "later", retry_after=1))
     async with stepping(server) as step:
@@ -453,9 +450,8 @@ def invalid(field, message="Invalid value"):
     ],
 )
 async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server, exists, options, answer, expected):
-    """When `Context.apply` gets a 422 that names a field, it should read the live object to look for a clashing field
-    of another field manager. It should skip that read for other errors, and if the request could only have created a
-    new object.
+    """When the server rejects an apply, `Context.apply` should fetch the object to diagnose the error only if existing
+    fields could be to blame, as when an update gets a 422 that names a field.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -478,10 +474,9 @@ async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server
         ("status.phase", "Invalid value", False),
     ],
 )
-async def test_rejection_names_the_manager_of_the_clashing_field(server, field, message, is_theirs):
-    """When an apply is rejected because it clashes with another field manager's field, the error should suggest taking
-    over that manager's fields with `take_fields_of=`. An example is applying `valueFrom` to an env variable that has a
-    `value`. Other rejections should get no such hint.
+async def test_validation_error_names_the_field_manager_whose_field_caused_it(server, field, message, is_theirs):
+    """When an apply fails validation because of another field manager's field, the error should suggest taking over
+    that manager's fields. An example is applying `valueFrom` to an env variable that already has a `value`.
     """
     theirs = {"spec": {"env": [{"name": "A", "value": "1"}], "extra": {"size": 1}}}
     server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}})
@@ -505,9 +500,9 @@ async def test_rejection_names_the_manager_of_the_clashing_field(server, field, 
 # ---------------------------------------------------------------------- adoption
 
 
-async def test_taking_fields_logs_no_adoption_warning(server, caplog):
-    """When `apply(take_fields_of=..., owned=False)` takes over the fields of another client's object without adding an
-    owner reference, it should not warn that it adopted the object.
+async def test_taking_over_fields_without_becoming_the_owner_logs_no_warning(server, caplog):
+    """When `Context.apply` is asked to take over the fields of another client's ConfigMap without adding an owner
+    reference, it should log no warning.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
@@ -516,9 +511,9 @@ async def test_taking_fields_logs_no_adoption_warning(server, caplog):
 
 
 @pytest.mark.parametrize("options", [{}, {"take_fields_of": ["nobody"]}], ids=str)
-async def test_object_deleted_before_adoption_is_created_without_a_warning(server, caplog, options):
-    """When another client's ConfigMap is deleted just before `Context.apply` would adopt it, the apply should create a
-    new ConfigMap, and not warn that it adopted one.
+async def test_object_deleted_just_before_an_apply_is_recreated_without_a_warning(server, caplog, options):
+    """When another client's ConfigMap is deleted just before `Context.apply` writes to it, the apply should create a
+    new ConfigMap. It should not log its usual warning about taking over someone else's object.
     """
     server.create(CONFIG_MAPS, THEIRS)
     before_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
@@ -581,10 +576,9 @@ async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt
 
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
-async def test_applied_by_annotation_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
-    """When an operator that never takes over other clients' objects (`adopt=False`) applies a new ConfigMap, it should
-    add an `applied-by` annotation to recognize the ConfigMap later. The annotation should be omitted if a controller
-    reference to the reconciled object already serves that purpose.
+async def test_new_object_is_annotated_unless_its_owner_reference_marks_it_as_ours(server, site, controller):
+    """When an operator restricts `Context.apply` to objects that it created, a new ConfigMap should be marked as the
+    operator's with an `applied-by` annotation, unless it has a controller reference to the reconciled object.
     """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
@@ -594,9 +588,8 @@ async def test_applied_by_annotation_is_set_unless_the_reconciled_object_is_cont
 
 
 async def test_copying_another_controllers_owner_reference_does_not_allow_an_apply(server):
-    """When `Context.apply` must not take over other clients' objects (`adopt=False`), it should raise for another
-    controller's ConfigMap, even if the manifest copies the ConfigMap's ownerReferences. After one apply with
-    `adopt=True`, it should accept that ConfigMap.
+    """When an operator restricts `Context.apply` to objects that it created, applying to another controller's ConfigMap
+    should raise ValueError, even if the manifest copies that ConfigMap's ownerReferences.
     """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]))
@@ -615,8 +608,9 @@ async def test_copying_another_controllers_owner_reference_does_not_allow_an_app
 
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_reverted_apply_warning_suggests_the_shared_option_unless_it_is_set(server, caplog, options):
-    """When another client keeps removing an applied field, the controller should log one warning that names the field.
-    The warning should suggest `shared=True` (one field manager per reconciled object) unless the apply already uses it.
+    """When an applied field keeps being removed, the controller should warn once. Reconciles of different objects might
+    be overwriting each other, so the warning should suggest separate field managers (`shared=True`) unless they are
+    already in use.
     """
     server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
@@ -629,9 +623,8 @@ async def test_reverted_apply_warning_suggests_the_shared_option_unless_it_is_se
 
 
 async def test_repeated_apply_without_read_access_logs_no_revert_warning(server, caplog):
-    """When the same apply is sent repeatedly because the operator cannot tell that it is a no-op, the controller should
-    not warn that another client is reverting its writes. Here the cache omits the object's content, and live reads get
-    a 403.
+    """When an operator cannot read a ConfigMap's content and therefore resends the same apply in every reconcile, it
+    should not mistake the repetition for a fight with another client, and should log no warning.
     """
 
     def setup(manager, _):
@@ -683,8 +676,8 @@ async def test_an_empty_apply_creates_its_object(server):
 
 
 async def test_shared_field_manager_includes_the_singleton_name(server):
-    """When a singleton (a reconcile loop that is tied to no object) applies with its own field manager (`shared=True`),
-    that field manager should be named "<operator name>/<singleton name>".
+    """When the operator "websites" has a standalone reconcile loop (`Manager.singleton`) named "all", and that loop
+    applies fields to a shared ConfigMap, the field manager should be "websites/all".
     """
 
     async def contribute(context):
@@ -745,8 +738,8 @@ async def test_repeated_apply_is_skipped_if_a_second_informer_has_the_object(ser
 
 
 async def test_apply_reads_the_reconciled_object_after_an_unknown_outcome(server):
-    """When a patch of the object being reconciled gets a 500, so that its outcome is unknown, a later apply to that
-    object should read it first, to avoid recreating a deleted object.
+    """When a reconcile patches its object and gets a 500, which leaves the object's state unknown, a following
+    `Context.apply` should read that object from the server before writing.
     """
     server.faults.add(match("patch", WEBSITES), BROKEN)
 
@@ -776,10 +769,9 @@ async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(serv
         assert blocks(await step(applying(CHANGED)))
 
 
-async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
-    """When a reconcile only gives up its fields in another client's ConfigMap, `Context.apply` should send the request
-    even if adopting that ConfigMap is forbidden (`adopt=False`). Fields are given up by applying a name-only manifest
-    with `shared=True` (one field manager per reconciled object).
+async def test_withdrawing_fields_from_another_clients_object_is_allowed(server):
+    """When an operator restricts `Context.apply` to objects that it created, it should still be allowed to withdraw its
+    own fields from another client's ConfigMap by applying a name-only manifest.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
@@ -822,9 +814,8 @@ async def test_object_restored_from_a_backup_is_applied_again(server):
 
 
 async def test_shared_apply_of_only_kind_and_name_creates_nothing(server):
-    """When a manifest has only apiVersion, kind and a name, `Context.apply` with `shared=True` (one field manager per
-    reconciled object) should not create a missing object. Such a manifest only gives up fields that were applied
-    earlier.
+    """When a reconcile withdraws its fields from a shared ConfigMap by applying only apiVersion, kind and name, but
+    that ConfigMap does not exist, `Context.apply` should not create it.
     """
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, shared=True))

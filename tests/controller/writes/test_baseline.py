@@ -40,7 +40,7 @@ def create_deployment(server, **spec: Any) -> None:
 @each_library
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "6"))))
 async def test_generated_reconciles_keep_the_other_clients_edits(server, library, seed):
-    """When randomly generated reconciles write model instances while another client edits the object and the cache
+    """When a controller that uses typed classes and another client both make random edits to one object while the cache
     lags, each field should keep the value from whoever changed it last.
     """
     flowing = holding_events(server)
@@ -71,8 +71,8 @@ async def test_earlier_write_does_not_hide_a_user_edit_from_optimistic_concurren
 
 
 async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(server):
-    """When the response to a reconcile's patch has an extra annotation, as a mutating webhook would add, a later
-    `patch(exact=True)` (optimistic concurrency) in that reconcile should still succeed.
+    """When an annotation is added during a reconcile's patch, as a mutating webhook would do, the reconcile's next
+    patch with optimistic concurrency should succeed instead of treating the annotation as a concurrent edit.
     """
 
     async def act(_, context):
@@ -100,9 +100,9 @@ async def test_whole_instance_is_accepted_after_own_status_writes(server):
 
 
 @pytest.mark.parametrize("writer", ["another client", "the reconcile"])
-async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, writer):
-    """When the reconcile or another client has changed the spec since a model instance was read, passing that whole
-    instance to `Context.patch` should fail with 409.
+async def test_patching_with_a_whole_stale_object_fails_with_a_conflict(server, writer):
+    """When a reconcile passes its entire typed object to `Context.patch`, but the spec on the server has changed since
+    that object was read, the patch should fail with 409 Conflict.
     """
 
     async def act(site, context):
@@ -123,9 +123,8 @@ async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, write
 @pytest.mark.parametrize("cached", [True, False])
 @pytest.mark.parametrize("which", [0, 1])
 async def test_patch_from_either_of_two_stale_reads_writes_only_the_edited_field(server, cached, which):
-    """When a reconcile reads a Deployment twice into attrs instances, edits either copy and sends its spec as a patch,
-    only the edited field should be written. A field that another client changed after each read should keep its latest
-    value.
+    """When a reconcile holds two stale, typed copies of a Deployment and sends the edited spec of either as a patch,
+    only the edited field should change. Another client's newer change should be kept.
     """
     create_deployment(server, size=3)
 
@@ -143,9 +142,9 @@ async def test_patch_from_either_of_two_stale_reads_writes_only_the_edited_field
     assert server.objects(DEPLOYMENTS)[0]["spec"] == {"size": 10, "weight": 2}
 
 
-async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
-    """When a reconcile reads an uncached object with `Context.get` and writes back an edited status instance, a
-    condition that another client added in between should be kept.
+async def test_status_patch_of_an_uncached_object_keeps_a_new_condition(server):
+    """When a reconcile reads an uncached Deployment into an attrs class and sends an edited copy of its status as a
+    patch, a condition that another client added in between should be kept.
     """
     create_deployment(server)
     edit(server, "d", DEPLOYMENTS, status=INITIAL)
@@ -160,8 +159,8 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
 
 
 async def test_reading_and_patching_a_typed_status_needs_no_list_permission(server):
-    """When RBAC forbids listing Deployments in a namespace, a reconcile should still be able to read one there with
-    `Context.get(model=...)` and write back its edited status.
+    """When a reconcile fetches a Deployment from outside its informer's namespace as a typed object and patches the
+    status, it should succeed without RBAC permission to list Deployments there.
     """
     create_deployment(server)
     edit(server, "d", DEPLOYMENTS, status=INITIAL)
@@ -205,9 +204,8 @@ async def test_scale_can_be_set_back(server):
 
 
 async def test_writing_the_original_spec_undoes_a_patch_that_was_a_noop(server):
-    """When a reconcile patches `spec.size` and then writes back the spec that it originally read, the original size
-    should be restored, even if the first patch was a no-op. Here another client had already set that size and a new
-    `spec.weight`, which should be kept.
+    """When another client sets `spec.size` to 2 and a reconcile redundantly does the same, the reconcile should still
+    be able to restore the old size by patching with the spec that it originally read.
     """
 
     async def act(site, context):
@@ -221,9 +219,8 @@ async def test_writing_the_original_spec_undoes_a_patch_that_was_a_noop(server):
 
 
 async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_removed(server):
-    """When a reconcile writes back a typed spec that it read earlier, `Context.patch` should undo only that reconcile's
-    changes. A field removed by the reconcile's apply should return, while a field removed by another client should stay
-    removed.
+    """When a reconcile and another client each remove a spec field, and the reconcile then patches with an earlier
+    typed copy of the spec, only the field that the reconcile removed should come back.
     """
 
     async def act(_, context):
@@ -238,9 +235,8 @@ async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_remove
 
 
 async def test_list_items_keep_the_latest_undeclared_fields(server):
-    """When a reconcile patches a container's image through a Python class that has no `args` attribute, `Context.patch`
-    should keep the latest known `args`. Here another client has changed them, as the response to an earlier status
-    write showed.
+    """When a reconcile patches a container's image through an attrs class that has no `args` attribute, the container
+    should keep its `args`, including a recent change to them by another client.
     """
 
     async def act(site, context):
@@ -256,8 +252,8 @@ async def test_list_items_keep_the_latest_undeclared_fields(server):
 @pytest.mark.parametrize("replace", [True, False])
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
 async def test_writing_an_earlier_status_keeps_a_condition_set_in_between(server, replace, stored):
-    """When a reconcile sets the Ready condition and then writes an edited copy of the status that it read earlier,
-    `patch_status` should keep Ready, even with `replace=True`.
+    """When a reconcile sets the Ready condition and then updates the phase using a typed copy of the status from before
+    that write, `Context.patch_status` should keep the Ready condition.
     """
     status = make("attrs", phase=(str, ""), conditions=(tuple[dict[str, Any], ...], ()))
 
@@ -295,9 +291,8 @@ async def test_retried_reconcile_sends_the_same_patch(server, name):
 
 
 async def test_writing_the_original_spec_undoes_only_the_fields_of_a_failed_patch(server):
-    """When a reconcile gets a 503 for a patch of `spec.size` and then writes back the spec that it originally read,
-    `Context.patch` should restore only the size. The failed patch may have been stored, but another client's change to
-    a different field must be kept.
+    """When a patch of `spec.size` takes effect despite a 503, and the reconcile rolls back by sending the spec that it
+    originally read, `Context.patch` should restore the size without reverting other clients' changes.
     """
 
     async def act(site, context):
@@ -357,8 +352,8 @@ def only_metadata(obj: KubeObject) -> KubeObject:
 @pytest.mark.parametrize("name", ["a", "b"])
 @pytest.mark.parametrize("change", ["condition", "removal"])
 async def test_status_patch_keeps_stored_fields_that_the_cache_strips(server, name, change):
-    """When an informer's `decode` function strips the status from cached objects, setting a condition or removing a
-    status field should take one write, and keep the rest of the stored status.
+    """When an informer strips the status from cached objects, and a reconcile sets a condition or removes a status
+    field with `Context.patch_object`, the rest of the status on the server should be kept.
     """
     for one in "ab":
         server.create(WEBSITES, website(one))
@@ -382,8 +377,8 @@ async def test_status_patch_keeps_stored_fields_that_the_cache_strips(server, na
 
 
 async def test_get_or_create_returns_data_that_the_cache_strips(server):
-    """When an informer's `decode` function strips a ConfigMap's data from the cache, `Context.get_or_create` should
-    still return the ConfigMap with its data. This should work without the RBAC verbs `get` and `patch`.
+    """When an informer strips the data from cached ConfigMaps, `Context.get_or_create` should fetch an existing
+    ConfigMap from the API server and return it with its data.
     """
     server.forbid(CONFIG_MAPS, "get", "patch")
     create(server, {})
@@ -416,8 +411,8 @@ async def test_spec_missing_from_the_cache_causes_no_false_conflict(server, opti
 
 
 async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
-    """When an informer's `decode` function empties a ConfigMap's `data` in the cache, a JSON Patch that sets `data` to
-    `{}` should still clear it on the server. The patch only looks like a no-op.
+    """When an informer's `decode` function empties a ConfigMap's `data` in the cache only, a JSON Patch that sets
+    `data` to `{}` should still be sent and clear the data on the server.
     """
     create(server, {})
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
@@ -434,8 +429,8 @@ async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
 
 
 async def test_writing_the_original_spec_undoes_a_patch_that_timed_out(server):
-    """When a reconcile stops waiting for a patch of `spec.size` and then writes back the spec that it originally read,
-    the object should end up with its original size.
+    """When a patch of `spec.size` times out on the client but still reaches the server, the reconcile should be able to
+    undo it by patching with the spec that it originally read.
     """
 
     async def act(site, context):

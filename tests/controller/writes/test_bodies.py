@@ -75,8 +75,8 @@ async def test_patch_with_client_serialized_values_is_sent_once(server):
 
 
 async def test_get_or_create_after_wrote_returns_the_complete_object(server):
-    """When a reconcile reports a write by passing `Context.wrote` a V1ConfigMap that has only metadata, `get_or_create`
-    should still return that ConfigMap with its data.
+    """When a reconcile tells the controller that it wrote a ConfigMap (`Context.wrote`) but supplies only the metadata,
+    a later `Context.get_or_create` should return the full ConfigMap from the server, including its data.
     """
     made = server.create(CONFIG_MAPS, config_map(namespace="shop"))["metadata"]
     metadata = V1ObjectMeta(name="c", namespace="shop", uid=made["uid"], resource_version=made["resourceVersion"])
@@ -195,9 +195,8 @@ async def test_pydantic_model_is_written_with_its_aliases(server):
 
 
 async def test_empty_metadata_fields_are_not_written(server):
-    """When a reconcile writes metadata as `Metadata(labels=...)` or `Metadata(name=...)`, the empty defaults of the
-    other attributes should be ignored. A patch should therefore keep the stored finalizers, and an applied ConfigMap
-    should still be owned by the reconciled object.
+    """When a reconcile writes a `Metadata` instance with only some attributes set, the others should be ignored. For
+    example, patching with `Metadata(labels=...)` should not clear the object's finalizers.
     """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
 

@@ -30,9 +30,9 @@ async def test_last_transition_time_changes_only_with_the_status(server):
     assert [one["lastTransitionTime"] == LONG_AGO for one in conditions] == [True, False]
 
 
-async def test_overridden_condition_is_no_transition(server):
-    """When a condition is stored as True and one `patch_status` call passes it first as False and then as True, the
-    last value should win, and lastTransitionTime should not change.
+async def test_duplicate_condition_that_ends_unchanged_keeps_its_transition_time(server):
+    """When `Context.patch_status` is given two conditions of the same type, first False and then True, only the last
+    should count. A condition that was already True should therefore keep its lastTransitionTime.
     """
     stored = [{"type": "A", "status": "True", "lastTransitionTime": LONG_AGO}]
     server.patch(WEBSITES, "a", {"status": {"conditions": stored}}, namespace="shop")

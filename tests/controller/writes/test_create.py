@@ -94,9 +94,9 @@ async def test_taken_name_raises_already_exists(server):
     assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
 
 
-async def test_adopt_false_accepts_an_object_created_without_an_owner(server):
-    """When `Context.create` has made a ConfigMap with no owner reference, an apply restricted to objects that the
-    operator created (`adopt=False`) should still accept it. Applying only a label should keep the ConfigMap's data.
+async def test_apply_recognizes_an_object_the_operator_created_without_an_owner(server):
+    """When an operator restricts `Context.apply` to objects that it created, the apply should accept a ConfigMap made
+    by `Context.create`, even if no owner reference shows who created it.
     """
     async with stepping(server) as step:
         assert owners(await step(creating(config_map(), owned=False))) == []
@@ -125,8 +125,7 @@ async def test_invalid_body_raises_before_any_request(server, metadata, error, m
 @pytest.mark.parametrize("method", ["apply", "get_or_create"])
 async def test_apply_with_generate_name_suggests_create(server, method):
     """When `Context.apply` or `Context.get_or_create` is given a manifest with `generateName` but no name, it should
-    raise a ValueError that suggests `context.create`. The message should also mention `context.wrote`, which reports a
-    write made with another client.
+    raise a ValueError that suggests using `context.create` instead.
     """
     async with stepping(server) as step:
         with pytest.raises(ValueError, match=r"needs metadata.name.*context\.create.*context\.wrote"):
@@ -289,9 +288,9 @@ async def test_retry_after_does_not_duplicate_a_stored_object(server):
         assert [(await step(creating())).name] == names(server)
 
 
-async def test_generated_name_survives_a_rejected_retry(server):
-    """When a create with generateName is stored despite a 500 and its first retry gets a 403, as from a full quota, the
-    next retry should still reuse the generated name and create no duplicate.
+async def test_create_with_generate_name_makes_no_duplicate_after_a_rejected_retry(server):
+    """When `Context.create` with `generateName` gets a 500 although the object was created, retrying should not create
+    a duplicate, even if the server rejects the first retry.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     server.faults.add(CREATE, FORBIDDEN)
@@ -350,9 +349,9 @@ async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reaso
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])
 async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(server, case):
-    """When a create with `generateName` is stored despite a 500, a later `Context.create` that is not a retry should
-    create a second object. A call is not a retry if its manifest differs, or if the reconcile could already see the
-    first object in the cache.
+    """When `Context.create` with `generateName` gets a 500 although the object was created, a deliberate second create
+    should still make another object. It counts as deliberate if its manifest differs or the first object is already
+    cached.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
     async with stepping(server, owning()) as step:
@@ -363,8 +362,8 @@ async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(ser
 
 
 async def test_retry_returns_the_name_if_the_read_is_forbidden(server):
-    """When a retried `Context.create` finds that its first attempt was stored but gets a 403 on reading the object, it
-    should return a result with the object's name. If the read gets a 404 or a 500, it should raise.
+    """When a retry of `Context.create` gets AlreadyExists because the first attempt did create the object, the call
+    should succeed and give the caller the generated name, even if RBAC forbids reading the object.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     gone = faults.status_answer(404, "NotFound", "not found")

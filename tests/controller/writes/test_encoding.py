@@ -63,10 +63,10 @@ async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog
     assert mistake in text
 
 
-async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
-    """When a patch contains a msgspec Struct with a timedelta, `Context.patch` should raise TypeError, unless the
-    informer also parses objects with that Struct (`model=`). msgspec writes durations like "PT2S", which the Struct can
-    read back but Go cannot.
+async def test_struct_with_a_timedelta_is_rejected_unless_the_informer_uses_it(server):
+    """When a patch contains a msgspec Struct with a timedelta, `Context.patch` should raise TypeError, because Go
+    cannot parse msgspec's duration format. The patch should be accepted if the informer itself reads objects with that
+    Struct.
     """
     create(server, {"wait": "PT1S"})
     spec = make("msgspec", wait=(timedelta, REQUIRED))
@@ -80,9 +80,9 @@ async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
 
 
 @pytest.mark.parametrize("has_model", [True, False])
-async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, has_model):
-    """When a controller has opted in to typed objects with its informer's `model=`, `Context.apply` should omit a
-    msgspec Struct field that is None. In an untyped controller, it should send null, as msgspec itself does.
+async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(server, has_model):
+    """When a controller that reads objects into typed classes applies a msgspec Struct, a None field should count as
+    unset and be omitted. An untyped controller should keep msgspec's default behaviour and send null.
     """
     create(server, {})
     body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
@@ -95,9 +95,8 @@ async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, ha
 
 
 async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
-    """When a reconcile passes `Context.patch` a copy of its object's `Metadata` with `finalizers` emptied, the stored
-    finalizers should be removed. In contrast, a new `Metadata` in `spec.template` is empty only by default, and should
-    not write `finalizers: []`.
+    """When a reconcile clears `finalizers` in a copy of its object's `Metadata` and sends that in a patch, the
+    finalizers should be removed. A pod template in the same patch should not gain `finalizers: []`.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -141,9 +140,9 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
-async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, case):
-    """When `Context.patch` is given an attrs instance with `spec=None`, it should remove the stored spec only if that
-    instance was read from the reconciled object or has the same UID. In any other instance, None just means "not set".
+async def test_spec_none_removes_the_spec_only_if_set_on_the_reconciled_object(server, case):
+    """When a reconcile sets `spec=None` on its typed object or a copy and sends that as a patch, the spec should be
+    removed. In an unrelated instance of the class, `spec=None` should mean "leave unchanged".
     """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -188,8 +187,8 @@ async def _nothing():
 
 @pytest.mark.parametrize("target", ["the same kind", "the reconciled object"])
 async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, target):
-    """When a model's `host_pid` attribute was read from a Pod's `hostPID`, a patch should use `hostPID` and not
-    `hostPid`, even for an object that lacks the field.
+    """When an informer has parsed a Pod's `hostPID` into the attribute `host_pid` of an attrs class, later patches that
+    use this class should spell the key `hostPID`, not `hostPid`.
     """
     create(server, {})
     server.add_resource(PODS)
@@ -218,8 +217,8 @@ async def test_key_spelling_is_not_learned_from_another_custom_object(server):
 
 
 async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
-    """When a Python attribute's JSON key is unambiguous, `Context.patch` should not log that it had to guess the key's
-    spelling. Examples are the single word `size`, and `min_replicas` if another object already has `minReplicas`.
+    """When `Context.patch` converts Python attribute names to JSON keys, it should not log a spelling as a guess if the
+    name is a single word or the informer has already seen the key.
     """
     create(server, {})
     server.create(WEBSITES, website("b", minReplicas=1))
@@ -241,9 +240,8 @@ async def test_unset_attribute_is_omitted(server):
 
 
 async def test_mixed_owner_references_all_get_an_api_version(server):
-    """When an applied ownerReferences list mixes a plain dict with an `OwnerReference` instance read from another
-    object, both should be stored with an apiVersion. That class has no such attribute, so `Context.apply` fills it in
-    from the stored reference.
+    """When a reconcile applies two owner references, one a dict and one copied from its own typed object, both should
+    be written with an apiVersion, although this library's `OwnerReference` class has no such attribute.
     """
     create(server, {}, ownerReferences=[OWNER])
     first = OWNER | {"name": "m", "uid": "2"}
@@ -320,8 +318,8 @@ def watching(resource, model):
 
 
 async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
-    """When `Context.patch_status` is given a pydantic model whose unset duration defaults to one minute, it should keep
-    the stored "60s". The two durations are equal, so it should not warn that the stored value differs from the default.
+    """When a pydantic status leaves a duration field at its default of one minute and the API server has "60s" there,
+    `Context.patch_status` should keep "60s" and not warn that the values differ.
     """
     status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
     create(server, {})
@@ -372,10 +370,8 @@ async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
     assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}
 
 
-async def test_patch_can_mix_dict_metadata_with_an_instance(server):
-    """When a patch has a plain dict for `metadata` and a class instance for `spec`, `Context.patch` should write both,
-    although the informer's model declares a class for each.
-    """
+async def test_patch_can_mix_a_plain_dict_with_an_attrs_object(server):
+    """When a patch gives `metadata` as a plain dict and `spec` as an attrs object, `Context.patch` should write both."""
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0))
     model = make("attrs", metadata=(make("attrs", name=(str, "")), REQUIRED), spec=(spec, REQUIRED))
@@ -384,10 +380,9 @@ async def test_patch_can_mix_dict_metadata_with_an_instance(server):
     assert (found["metadata"]["labels"], found["spec"]) == ({"a": "b"}, {"size": 2})
 
 
-async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
-    """When a finalizer's cleanup function applies an attrs attribute `max_replicas` while the terminating object is
-    quarantined as invalid, the JSON key should default to `maxReplicas`. The spelling `MaxReplicas` in an unrelated
-    object should not be copied.
+async def test_cleanup_of_an_invalid_object_writes_attributes_in_camel_case(server):
+    """When the cleanup of an invalid, terminating object applies a ConfigMap, a Python attribute `max_replicas` in its
+    data should be written as `maxReplicas`, even if an unrelated object spells it `MaxReplicas`.
     """
     create(server, {"wait": "x"}, finalizers=["a.test/f"])
     server.delete(WEBSITES, "a", namespace="shop")
@@ -406,10 +401,9 @@ async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
     assert [one["data"] for one in server.objects(CONFIG_MAPS)] == [{"maxReplicas": "2"}]
 
 
-async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
-    """When a manifest has a cached ConfigMap's UID and gives the data as an attrs instance, `Context.apply` should
-    write the changed field without adding the class's defaults. This holds even outside the reconciled object's
-    namespace.
+async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaults(server):
+    """When a reconcile applies an edited copy of a cached ConfigMap from another namespace, with `data` as an attrs
+    object, `Context.apply` should write the edit without adding the attrs class's default values.
     """
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
@@ -421,8 +415,8 @@ async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
 
 
 async def test_second_patch_adds_no_default_while_the_cache_lags(server):
-    """When a reconcile patches one ConfigMap key twice, passing the data as an attrs instance, neither patch should add
-    the class's defaults for other keys. This holds even if the cache has not seen the first patch.
+    """When a reconcile patches a ConfigMap's data with an attrs object, the class's default values should not be
+    written, even if the cache has not yet seen the reconcile's previous patch.
     """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})

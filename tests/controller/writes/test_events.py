@@ -99,8 +99,8 @@ async def test_events_are_rate_limited_per_object_uid(server):
     ("answer", "cause"), [(BROKEN, "events: broken"), (faults.Answer(201, "<p>"), "too: DecodeError")]
 )
 async def test_failed_event_writes_log_one_warning(server, caplog, answer, cause):
-    """When requests to create Events keep failing, the operator should log one warning with the cause. For a 500 that
-    is the server's message, and for an unparsable response it is only the exception's type.
+    """When requests to create Events keep failing, the operator should log a single warning that gives the cause, such
+    as the API server's error message.
     """
     server.faults.add(match("create", EVENTS), answer, times=None)
     async with stepping(server) as step:

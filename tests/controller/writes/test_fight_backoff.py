@@ -198,9 +198,9 @@ async def test_reverted_writes_repeat_at_the_rate_limit_if_backoff_is_disabled(
 @pytest.mark.parametrize("metadata", [{"generateName": "c-"}, {"name": "c"}], ids=["generated", "fixed"])
 @pytest.mark.parametrize("kind", ["controller", "singleton"])
 @pytest.mark.parametrize("fight_backoff", [True, False])
-async def test_repeated_creates_are_slowed_only_with_fight_backoff(server, caplog, kind, metadata, fight_backoff):
-    """When a reconcile creates a ConfigMap every second and another client deletes it each time, the controller should
-    back off and warn with `fight_backoff=True`, and do neither with False.
+async def test_backoff_for_repeated_creates_can_be_turned_off(server, caplog, kind, metadata, fight_backoff):
+    """When a controller creates a ConfigMap every second and another client deletes it each time, the controller should
+    back off and warn. Setting `fight_backoff=False` should turn off both the backoff and the warning.
     """
 
     async def create(*arguments):
@@ -268,9 +268,9 @@ async def test_backoff_does_not_delay_spec_edits_deletions_or_other_objects(serv
         assert len(server.objects(WEBSITES)) == 1
 
 
-async def test_spec_edits_and_occasional_drift_are_not_a_fight(server, caplog):
-    """When a controller repeats the same status writes after every spec edit, it should not warn that another client is
-    reverting its writes. Nor should it warn if it corrects drift less often than once a minute.
+async def test_writes_repeated_after_spec_edits_or_rare_drift_log_no_warning(server, caplog):
+    """When a controller repeats a write only because the spec was edited or to correct occasional drift, it should not
+    warn that another client keeps undoing its writes.
     """
 
     async def reconcile(obj, context):
@@ -320,9 +320,8 @@ LOOPS = {
 
 @pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
 async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, write, text):
-    """When every reconcile triggers the next by writing a new value to a field, the controller should warn once, even
-    if several objects loop. The warning should name that field and suggest the update filter `changed=`. No write is
-    being reverted, so there should be no backoff.
+    """When every reconcile triggers the next by writing a new value, such as a timestamp, the controller should log one
+    warning that names the field, and keep reconciling without backoff.
     """
     server.create(WEBSITES, website("b"))
 
@@ -338,8 +337,8 @@ async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, wri
 
 
 async def test_write_that_triggers_no_reconcile_is_not_a_hot_loop(server, caplog):
-    """When a periodic reconcile updates `status.lastChecked` and the update filter `changed=` compares only the spec,
-    the controller should not warn that its writes trigger reconciles.
+    """When a controller updates `status.lastChecked` every second but is configured to react only to spec changes, it
+    should not warn about a hot loop, because those writes trigger no reconcile.
     """
 
     async def reconcile(_, context):
@@ -371,9 +370,9 @@ async def test_reverts_of_the_reconciled_spec_do_not_end_the_backoff(server, cap
     assert "kubectl get websites.v1.example.test " in text
 
 
-async def test_write_undone_less_than_once_a_minute_is_not_a_fight(server, caplog):
-    """When another client keeps deleting an applied ConfigMap but the operator applies it only every 61 s, the
-    controller should not warn that its writes are being reverted.
+async def test_write_undone_less_than_once_a_minute_logs_no_warning(server, caplog):
+    """When another client deletes a controller's ConfigMap after every apply, but the applies are more than a minute
+    apart, the controller should not warn that its writes keep being undone.
     """
     async with stepping(server, owning()) as step:
         for _ in range(7):

@@ -25,9 +25,9 @@ async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
     assert (history.add(write_id, WriteRecord(1, "uid")) is not None) == is_repeat
 
 
-async def test_brief_bursts_of_reverted_writes_minutes_apart_log_no_warning(server, caplog):
-    """When another client deletes an applied ConfigMap in bursts of two, with two quiet minutes between bursts, the
-    controller should not warn that its writes keep being reverted.
+async def test_occasionally_undoing_two_writes_in_a_row_logs_no_warning(server, caplog):
+    """When another client undoes two of a controller's applies in a row, but does so only every two minutes, the
+    controller should not warn that its writes keep being undone.
     """
     server.create(WEBSITES, website())
     async with stepping(server, owning()) as step:
@@ -39,9 +39,9 @@ async def test_brief_bursts_of_reverted_writes_minutes_apart_log_no_warning(serv
     assert warnings(caplog) == []
 
 
-async def test_spec_edit_ends_the_backoff_of_a_fight_over_a_label(server):
-    """When an object's reconciles are backing off because another client keeps reverting one of its labels, an edit of
-    its spec should be reconciled at once.
+async def test_spec_edit_is_reconciled_at_once_despite_a_backoff(server):
+    """When a controller is backing off because another client keeps reverting a label on an object, it should still
+    reconcile an edit of that object's spec at once.
     """
     server.create(WEBSITES, website(size=1))
     theirs = {"metadata": {"labels": {"a": "theirs"}}}

@@ -118,8 +118,8 @@ async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
 
 @each_library
 async def test_first_status_is_written_with_its_defaults(server, library):
-    """When an object has no status yet and `patch_status` gets a newly constructed status instance, it should write the
-    class's defaults, such as `phase: Pending`.
+    """When an object has no status yet and a reconcile passes `Context.patch_status` a typed object such as a
+    dataclass, its default values, such as `phase="Pending"`, should be written.
     """
     server.create(WEBSITES, website())
     status = make(library, phase=(str, "Pending"), error=(str | None, None))
@@ -241,9 +241,9 @@ async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
     assert warnings(caplog) == []
 
 
-async def test_list_items_of_another_object_keep_undeclared_fields(server):
-    """When `Context.patch_object` writes a container through a Python class that declares only some container fields,
-    the other stored fields should be kept. Here the patched object is not the one being reconciled.
+async def test_patch_object_keeps_container_fields_that_the_users_class_lacks(server):
+    """When containers are decoded into a user's attrs class that lacks some container fields, changing an image with
+    that class and `Context.patch_object` should not erase those fields on the server.
     """
     create(server, {"containers": [WEB]})
     server.create(WEBSITES, website("b", containers=[PROXY]))
@@ -288,9 +288,9 @@ async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplo
 
 
 @each_library
-async def test_items_of_a_non_model_class_replace_the_list_with_a_warning(server, library, caplog):
-    """When a patch lists containers as instances of a class that no informer uses for parsing, `Context.patch` should
-    replace the stored list. It should warn that this drops fields which the class does not declare, such as `args`.
+async def test_patch_warns_if_replacing_a_list_drops_fields_that_a_class_lacks(server, library, caplog):
+    """When a controller reads untyped objects but patches a container list using a Python class without an `args`
+    field, `Context.patch` should replace the list and warn that the stored `args` are lost.
     """
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
@@ -311,8 +311,8 @@ async def test_list_of_plain_dicts_replaces_the_stored_items_completely(server):
 
 
 async def test_owner_references_copied_from_metadata_are_complete(server):
-    """When a reconcile copies `site.metadata.owner_references` from its typed object into an applied ConfigMap, each
-    reference should be stored with its apiVersion, kind, name and uid.
+    """When a reconcile copies owner references from an object decoded into an attrs class to a new ConfigMap,
+    `Context.apply` should write each reference with its apiVersion, kind, name and uid.
     """
     create(server, {}, ownerReferences=[OWNER])
 
@@ -347,9 +347,8 @@ async def test_timestamp_keeps_the_stored_microsecond_format(server):
     ],
 )
 async def test_key_spelling_of_another_object_is_not_copied(server, had, stored, is_guess, caplog):
-    """When `Context.patch` writes a dataclass attribute `max_replicas`, it should reuse the patched object's spelling
-    of that JSON key, and never copy `MaxReplicas` from an unrelated object. If the patched object lacks the key, it
-    should use `maxReplicas` and warn.
+    """When `Context.patch` converts a dataclass attribute `max_replicas` to a JSON key, it should use the spelling
+    already in the patched object, or else `maxReplicas`. How other objects spell the key should not affect the choice.
     """
     server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
     create(server, had)

@@ -26,8 +26,8 @@ def site(server):
     ids=["selected", "not selected", "another namespace"],
 )
 async def test_immediate_repeat_is_skipped_only_for_a_watched_object(server, options, expected):
-    """When a reconcile sends the same patch twice before the cache has seen the first, the second should be skipped
-    only if the object is within an informer's selector and namespaces.
+    """When a reconcile makes the same patch twice in a row, `Context.patch_object` should skip the second only if an
+    informer watches the object. Without a watch, another client's edit in between would go unnoticed.
     """
     server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b"changed" in line), times=None)
 
@@ -56,7 +56,9 @@ async def test_apply_is_resent_after_the_cache_sees_a_deletion(server):
 
 
 async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):
-    """When an earlier reconcile created an object that the cache has not seen, a delete should name that object's uid."""
+    """When a reconcile deletes a ConfigMap that an earlier reconcile created, `Context.delete` should send the
+    ConfigMap's UID as a precondition, even if the cache has not seen the ConfigMap yet.
+    """
     server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b'"d"' in line), times=None)
     server.watch_rules.bookmark_period = None
     async with stepping(server, owning()) as step:
@@ -65,9 +67,9 @@ async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):
     assert [made.uid.encode() in one.body for one in server.requests if one.verb == "delete"] == [True]
 
 
-async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
-    """When each reconcile triggers the next by changing the spec and a label in turn, the controller should not warn of
-    a hot loop. It should warn only after the reconciles start changing the same field every time.
+async def test_hot_loop_is_reported_only_if_the_same_field_keeps_changing(server, caplog):
+    """When each reconcile triggers the next by writing to its object, the controller should warn about a hot loop only
+    if the same field changes every time. Writes to varying fields may be real progress.
     """
     steps = count()
 
@@ -87,10 +89,9 @@ async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
 
 
 @pytest.mark.parametrize("meanwhile", ["changed after the read", "deleted before the read"])
-async def test_repeated_patch_is_sent_if_its_noop_check_is_outdated(server, meanwhile):
-    """When `Context.patch_object` reads a ConfigMap to check whether a patch is a no-op, and the ConfigMap changes
-    before the response arrives, it should send the patch. It should also send the patch if the read finds no ConfigMap,
-    so that the caller gets the server's 404.
+async def test_patch_is_sent_if_the_object_changes_during_the_noop_check(server, meanwhile):
+    """When another client edits or deletes a watched ConfigMap while `Context.patch_object` is reading it to see
+    whether a patch is needed, the patch should be sent instead of skipped as a no-op.
     """
 
     async def interfere(exchange, proceed):

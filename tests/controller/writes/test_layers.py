@@ -32,8 +32,8 @@ def test_every_module_is_assigned_to_a_layer():
 
 
 def test_imports_point_one_way():
-    """When one module or subpackage of `controller/writes` imports another, the imported one should be in an earlier
-    layer of the LAYERS table.
+    """When one module or subpackage of `controller/writes` imports another, the import should go from higher-level to
+    lower-level code. The `LAYERS` list in this file defines the levels.
     """
     imports = {
         (part(module), part(other))

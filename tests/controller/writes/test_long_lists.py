@@ -49,9 +49,8 @@ def test_cost_grows_linearly_with_the_list_length(work, kind):
 
 
 def test_list_index_finds_items_in_list_order():
-    """When `ListIndex` looks up list items by managedFields keys, such as `k:{"port":1,"protocol":"TCP"}`, it should
-    return the matches in list order, including an item that omits `protocol`. A key such as `v:{"a":[1]}` should find
-    the item with exactly that value.
+    """When `ListIndex` looks up list items by their managedFields keys, such as `k:{"port":1,"protocol":"TCP"}`, it
+    should return the matches in the order of the list, not the order of the keys.
     """
     items = [{"port": 2, "protocol": "UDP"}, "text", {"port": 1}, {"port": 1, "protocol": "TCP"}, {"a": [1]}]
     index, tcp, udp = ListIndex(items), 'k:{"port":1,"protocol":"TCP"}', 'k:{"port":2,"protocol":"UDP"}'

@@ -70,9 +70,8 @@ VERBS = {
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
 async def test_label_or_annotation_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
-    """When a user sets a `refresh` label or annotation every 3.1 s and each reconcile clears it, the controller should
-    neither back off nor warn. Only a value that returns within 3 s counts as another client undoing the controller's
-    write.
+    """When a user repeatedly requests work by setting a label or annotation that the controller then clears, requests
+    more than three seconds apart should each be handled at once, without a warning.
     """
 
     async def reconcile(site, context):
@@ -121,8 +120,8 @@ async def test_reverted_writes_are_detected_despite_slow_reconciles(server, capl
 
 
 async def test_setting_an_annotation_again_does_not_prolong_a_backoff(server):
-    """When a controller is backing off because its removal of a `refresh` annotation was reverted once, a user who sets
-    that annotation every 7 s should not prolong the backoff.
+    """When a controller backs off because another client restored an annotation that it had just removed, the backoff
+    should end on time, even if a user keeps setting that annotation meanwhile.
     """
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
@@ -131,9 +130,8 @@ async def test_setting_an_annotation_again_does_not_prolong_a_backoff(server):
 
 
 async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog):
-    """When each reconcile removes an annotation and another client keeps restoring it at once, the controller should
-    back off and warn once. An occasional restore that takes 4 s, and so looks like a user's new request, should not
-    reset the backoff.
+    """When a controller keeps removing an annotation and another client keeps restoring it immediately, the controller
+    should stay in backoff, even if that client occasionally takes a few seconds.
     """
     delays = itertools.cycle([0.1] * 5 + [4])
     after_writes(server, lambda: asyncio.get_running_loop().call_later(next(delays), edit, server), name="a")
@@ -195,10 +193,9 @@ async def test_same_status_writes_for_each_refresh_request_cause_no_backoff(serv
     assert (any(waiting), warnings(caplog)) == (False, [])
 
 
-async def test_first_refresh_request_after_a_restart_causes_no_backoff(server):
-    """When an operator that applies the annotation `refresh: done` has restarted and a user changes that annotation to
-    request work, the controller should not back off. Backoff is meant only for a client that keeps undoing the
-    controller's writes.
+async def test_annotation_edit_after_a_restart_is_reconciled_without_backoff(server):
+    """When an operator restarts and a user then changes an annotation that the operator had applied, the operator
+    should reapply its own value at once, without backing off.
     """
 
     async def reconcile(_, context):
@@ -223,9 +220,8 @@ OTHER_FIGHTS = {
 async def test_slow_reverts_of_spec_finalizers_or_other_objects_log_a_warning(
     server, caplog, resource, name, template, requests
 ):
-    """When another client reverts a controller's patch of a spec, of finalizers or of another object every 20 s, the
-    controller should warn about the repeated write. Such slow reverts are tolerated only in the reconciled object's
-    labels and annotations, which users set to request work.
+    """When a controller patches its object's spec, its finalizers or a different object, and another client undoes the
+    patch every 20 seconds, the controller should warn that it keeps repeating a write.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     ours, theirs = (json.loads(json.dumps(template).replace("?", value)) for value in ("ours", "theirs"))

@@ -102,9 +102,8 @@ async def test_taken_fields_missing_from_the_body_are_removed_once(server, site,
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
 )
 async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, controlled, options):
-    """When `Context.apply` is asked to take over another field manager's fields in an object that it may not adopt, it
-    should raise ValueError and leave even managedFields unchanged. Here the object has another controller, or the
-    caller passed `adopt=False`.
+    """When `Context.apply` is asked to take over fields in another controller's ConfigMap, it should raise ValueError
+    and change nothing. With `adopt=False`, it should likewise reject a ConfigMap that another client created.
     """
     other = reference(site, name="b", uid="other", controller=True)
     before = await made_by_old(server, ownerReferences=[other] * controlled)
@@ -114,8 +113,8 @@ async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, con
 
 
 async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
-    """When the object being reconciled has been deleted, a `Context.apply` that would adopt a ConfigMap and take over
-    another field manager's fields should raise `ApiError` and leave the ConfigMap unchanged.
+    """When `Context.apply` would take over an existing ConfigMap and its fields for an owner that has just been
+    deleted, it should raise an `ApiError` saying that the owner is gone, and change nothing.
     """
     before = await made_by_old(server)
 
@@ -130,8 +129,8 @@ async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
 
 @pytest.mark.parametrize("step", [is_take, lambda request: b'"data"' in request.body], ids=["take", "apply"])
 async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
-    """When a user adds a field while `apply(take_fields_of=...)` is taking over another manager's fields, the user's
-    field should be kept, and the takeover should be logged once.
+    """When a user adds a key to a ConfigMap while `Context.apply` is migrating field ownership from an old field
+    manager, the user's key should be kept.
     """
     await made_by_old(server)
 
@@ -147,10 +146,9 @@ async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
 
 
 @whatever_is_kept
-async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup):
-    """When `Context.apply` takes over another field manager's fields (`take_fields_of=`), it should remove those that
-    its manifest omits, including one that is added later. If that apply gets a 500, the retry should still remove the
-    field.
+async def test_field_of_a_replaced_manager_is_removed_despite_a_failed_apply(server, setup):
+    """When an operator is configured to take over a field manager's fields, and that manager adds a key missing from
+    the operator's manifest, the operator should remove the key, even if its first attempt gets a 500.
     """
     async with operating(server, taking("test", adopt=False), setup):
         await asyncio.sleep(1)
@@ -183,9 +181,8 @@ async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
     ],
 )
 async def test_invalid_take_fields_of_raises_before_any_write(server, options, error):
-    """When `take_fields_of`, which names the field managers to take over from, is not a list of strings,
-    `Context.apply` should raise and write nothing. It should also reject a combination with `shared=True` (one field
-    manager per reconciled object).
+    """When `Context.apply` gets an invalid `take_fields_of` argument, such as a string instead of a list of field
+    manager names, it should raise an error naming that argument and write nothing.
     """
     with pytest.raises(error, match="take_fields_of"):
         await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), **options))
@@ -238,8 +235,8 @@ async def test_former_finalizers_are_replaced_or_finalized(server):
 
 
 async def test_former_finalizer_stays_until_cleanup_succeeds(server):
-    """When a controller's finalizer has been renamed and an object is deleted while it still has the old name, the old
-    finalizer should stay until the cleanup function succeeds.
+    """When a controller has renamed its finalizer and a terminating object still carries the old finalizer, the
+    controller should remove the old finalizer only after the cleanup succeeds.
     """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": [OLD]}}, namespace="shop")
     attempts, reconciled = [], Calls()
@@ -305,9 +302,8 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
 
 
 async def test_patch_converges_despite_an_annotation_after_each_write(server):
-    """When another client triggers a reconcile by annotating an object after every write, `Context.patch` should not
-    resend the same spec patch until someone changes the patched field. This holds even with a metadata-only cache,
-    which has no spec to compare with.
+    """When every reconcile patches the spec to a fixed value and another client annotates the object after each write,
+    `Context.patch` should write once instead of looping, even if only metadata is cached.
     """
     stamp_each_write(server, WEBSITES, "a")
 
@@ -329,9 +325,8 @@ async def test_patch_converges_despite_an_annotation_after_each_write(server):
 @pytest.mark.long
 @pytest.mark.parametrize("metadata_only", [False, True])
 async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only):
-    """When the server drops part of a patch and a webhook makes every write trigger another reconcile, `Context.patch`
-    should stop resending after two attempts. It should try again if someone edits a patched field, or if the object is
-    reconciled ten minutes later.
+    """When a patch never takes full effect because the API server drops a field, yet each attempt triggers another
+    reconcile, `Context.patch` should stop after two attempts. A reconcile ten minutes later should try again.
     """
     stamps = count()
 
@@ -361,9 +356,8 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup, options):
-    """When a user overwrites all data in a ConfigMap that the operator created without an owner reference, the
-    restarted operator should restore the data. This holds even if its apply is restricted to objects that it created
-    (`adopt=False`).
+    """When a user overwrites the data of an operator's ConfigMap and the operator restarts, the operator should
+    recognize the ConfigMap as its own and restore the data, even without an owner reference.
     """
     for _ in range(3):
         await once(server, taking(adopt=False, **options), setup)
@@ -371,10 +365,9 @@ async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup,
         edit(server, a="theirs")
 
 
-async def test_own_object_is_corrected_after_losing_all_its_fields(server):
-    """When a user overwrites a ConfigMap's data and removes the annotation that marks it as the operator's, an apply
-    restricted to the operator's own objects (`adopt=False`) should still restore the data. The running process
-    remembers creating the ConfigMap.
+async def test_own_object_is_restored_after_its_data_and_annotations_are_overwritten(server):
+    """When a user overwrites the data and removes all annotations of a ConfigMap that a running operator created, the
+    operator should still recognize the ConfigMap as its own and restore the data.
     """
     async with operating(server, taking(adopt=False, owned=False), watching()):
         await asyncio.sleep(1)
@@ -396,18 +389,16 @@ async def test_own_object_is_corrected_after_losing_all_its_fields(server):
     ids=str,
 )
 async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
-    """When an apply restricted to the operator's own objects (`adopt=False`) creates a ConfigMap with no owner, label
-    or annotation, the ConfigMap should get an `applied-by` annotation that identifies the operator. Other applies
-    should not add that annotation.
+    """When an operator may modify only objects that it created (`adopt=False`), it should mark a new ConfigMap with an
+    `applied-by` annotation, unless it can already recognize the ConfigMap by an owner reference, label or annotation.
     """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked
 
 
 async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
-    """When another client's ConfigMap has a copy of the annotation that marks the operator's objects, an apply
-    restricted to the operator's own objects (`adopt=False`) should raise ValueError. The message should suggest a
-    kubectl command that hands the ConfigMap over.
+    """When an operator may modify only objects that it created (`adopt=False`), `Context.apply` should reject another
+    client's ConfigMap, even if the ConfigMap has an `applied-by` annotation naming this operator.
     """
     before = await made_by_old(server, annotations={MARK: "websites"})
     with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
@@ -419,8 +410,8 @@ async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
 @pytest.mark.parametrize("status", [400, 403, 422, 500])
 @pytest.mark.parametrize("applied_before", [False, True])
 async def test_rejected_apply_restores_field_ownership(server, status, applied_before):
-    """When `apply(take_fields_of=...)` has taken over another manager's fields and the apply itself is rejected, it
-    should restore managedFields, so that a later ordinary apply does not remove those fields.
+    """When `Context.apply` first patches managedFields to take over another manager's fields, and the server-side apply
+    that follows is rejected, it should give those fields back to their previous manager.
     """
     await made_by_old(server)
     if applied_before:
@@ -444,8 +435,8 @@ async def test_rejected_apply_restores_field_ownership(server, status, applied_b
 
 
 async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog):
-    """When `Context.apply` has patched managedFields to take over another field manager's fields, and 503s then prevent
-    both applying and handing them back, it should log that the operator keeps those fields.
+    """When the API server becomes unavailable just after `Context.apply` has taken over another field manager's fields,
+    the call should fail and warn that the operator still owns those fields.
     """
     await made_by_old(server)
 
@@ -459,7 +450,7 @@ async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog)
     assert "shop/c keeps the fields that were taken from ['old']" in caplog.text
 
 
-async def test_take_fields_of_none_takes_nothing(server):
+async def test_apply_is_a_single_request_if_no_fields_are_to_be_taken_over(server):
     """When `Context.apply` is given `take_fields_of=None` instead of a list of field managers to take over from, it
     should send one ordinary apply and no other request.
     """

@@ -46,9 +46,8 @@ async def test_new_write_operation_inherits_the_check_for_deleted_owners(server,
 
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
 async def test_new_write_operation_inherits_warnings_about_reverts_and_hot_loops(server, caplog, problem):
-    """When a contributor adds a write operation as a minimal `Verb` subclass, that operation should automatically get
-    the warnings about write loops. One warning should name a field that another client keeps reverting, or whose
-    changing value keeps triggering the next reconcile.
+    """When a contributor adds a new kind of write to the library, the controller should warn if that write keeps being
+    reverted or keeps triggering reconciles, without any extra code from the contributor.
     """
     numbers = count()
     if problem == "fight":

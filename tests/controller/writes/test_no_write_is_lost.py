@@ -182,8 +182,8 @@ async def test_patch_object_skips_cached_noops_and_never_creates(server, cached)
 
 
 async def test_next_reconcile_waits_for_the_cache_to_see_a_scale(server):
-    """When a reconcile scales an object watched with a label selector and the cache lags, the next reconcile should see
-    the new replicas.
+    """When a reconcile scales a Deployment through /scale and the watch event is delayed, the next reconcile should
+    wait until the cache has the new `spec.replicas`.
     """
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())

@@ -57,8 +57,8 @@ def test_removal_of_an_applied_zero_counts_as_drift():
 
 
 def test_missing_owned_map_counts_as_changed():
-    """When managedFields say that the operator owns `data.a` but the object no longer has `data`, `is_unchanged` should
-    report a change instead of raising.
+    """When an operator applied `data.a` and the whole `data` map has since disappeared, comparing the operator's fields
+    with their earlier values should report a change instead of raising an exception.
     """
     ours = entry("ours", {"f:data": {"f:a": {}}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, data={"a": "b"}), "ours"))
@@ -66,9 +66,8 @@ def test_missing_owned_map_counts_as_changed():
 
 
 def test_empty_key_of_another_manager_is_ignored():
-    """When an operator owns the key "a" of a map and another field manager edits its own key "" in that map, the
-    operator's fields should count as unchanged. In managedFields, the entry "." means the map itself, not the empty
-    key.
+    """When two field managers share a map and one edits its own entry, whose key is the empty string, `is_unchanged`
+    should report that the other manager's fields still have their earlier values.
     """
     entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
     before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")
@@ -76,8 +75,8 @@ def test_empty_key_of_another_manager_is_ignored():
 
 
 def test_null_for_an_owned_map_is_not_a_noop():
-    """When the operator owns `data.a` and the body to apply has `data: None`, `matches_body` should return False, so
-    that the apply is not skipped as a no-op.
+    """When an operator owns `data.a` and its next manifest has `data: None`, the check for no-op applies should report
+    that the manifest differs from the stored object.
     """
     stored = obj(entry("ours", {"f:data": {"f:a": {}}}), data={"a": "b"})
     assert not matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "data": None})

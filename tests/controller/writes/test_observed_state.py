@@ -24,9 +24,8 @@ def site(server):
 
 
 async def test_incomplete_response_from_another_client_does_not_skip_a_patch(server):
-    """When a reconcile writes through a separate API client and hands `Context.wrote` a response that lacks
-    `spec.size`, a later patch that removes `spec.size` should still be sent. Such a response may be incomplete, so it
-    cannot show that the patch is a no-op.
+    """When a reconcile writes with its own API client and reports the response to the library, `Context.patch` should
+    not rely on that response to skip a patch as a no-op. The response may omit fields.
     """
 
     async def act(context):
@@ -119,9 +118,8 @@ async def test_writes_are_forgotten_once_the_cache_sees_them(server):
 
 
 async def test_noop_patch_is_skipped_even_if_data_says_partial_object_metadata(server):
-    """When a cached ConfigMap has `kind: PartialObjectMetadata` inside its `data`, a patch that repeats this data
-    should be skipped as a no-op. The ConfigMap must not be mistaken for a metadata-only object, whose data would be
-    unknown.
+    """When a cached ConfigMap's data happens to contain `kind: PartialObjectMetadata`, `Context.patch_object` should
+    not mistake the ConfigMap for a metadata-only object, and should still skip a no-op patch.
     """
     data = {"data": {"kind": "PartialObjectMetadata"}}
     server.create(CONFIG_MAPS, config_map(namespace="shop") | data)

@@ -39,8 +39,8 @@ def watching_secrets(manager, _):
     [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
 )
 async def test_cached_owner_is_trusted_only_for_a_new_object(server, parent, is_watched, exists, expected):
-    """When an apply adds an owner reference, it should check with the server that the owner exists. Finding the owner
-    in the cache should be enough only if the apply creates the dependent.
+    """When `Context.apply` checks that a ConfigMap's new owner exists, it should trust the cache only if it is creating
+    the ConfigMap. A stale answer could get an existing ConfigMap garbage collected.
     """
     if exists:
         server.create(CONFIG_MAPS, config_map(namespace="shop"))
@@ -66,8 +66,8 @@ async def test_owner_is_read_if_the_cache_has_an_older_uid(server, parent):
 
 
 async def test_owner_is_checked_by_dry_run_if_get_is_forbidden(server, parent):
-    """When RBAC forbids `get` on the owner in an applied owner reference, `Context.apply` should look for the owner
-    with a dry-run patch instead, and raise if the owner has been deleted.
+    """When a manifest names an owner that has been deleted, `Context.apply` should detect this and raise. If RBAC
+    forbids `get` on the owner, it should find out with a dry-run patch.
     """
     server.forbid(SECRETS, "get")
     server.delete(SECRETS, "parent", namespace="shop")
@@ -90,9 +90,9 @@ async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, r
 
 
 @pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
-async def test_forbidden_read_of_a_watched_owner_fails_the_write(server, site, parent, owner):
-    """When `Context.apply` is about to give an existing ConfigMap an owner and gets a 403 while reading that owner, it
-    should raise instead of trusting the cache. If the owner were gone, the ConfigMap would be garbage collected.
+async def test_apply_fails_if_confirming_a_cached_owner_is_forbidden(server, site, parent, owner):
+    """When `Context.apply` gets a 403 while confirming that an existing ConfigMap's new owner still exists, it should
+    raise instead of trusting an informer's possibly stale copy of that owner.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     resource = SECRETS if owner == "a watched one" else WEBSITES
@@ -143,10 +143,9 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
 
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
-async def test_finalizer_is_removed_even_if_its_new_object_cannot_get_an_owner(server, parent, caplog, meanwhile):
-    """When a finalizer function creates a ConfigMap during a foreground deletion, the controller should remove the
-    finalizer even if it cannot add the ConfigMap's owner reference afterwards. That reference is added last, so that
-    garbage collection cannot interrupt the cleanup.
+async def test_failure_to_set_an_owner_reference_does_not_block_finalizer_removal(server, parent, caplog, meanwhile):
+    """When a controller's cleanup code creates a ConfigMap during a foreground deletion, and setting the ConfigMap's
+    owner reference then fails, for example with a 403, the controller should still remove its finalizer.
     """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []

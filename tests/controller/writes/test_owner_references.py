@@ -157,9 +157,8 @@ async def test_owner_reference_across_namespaces_is_never_sent(server, site, cap
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("readable", [True, False])
 async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector, parent, path, readable):
-    """When an owner was deleted with --cascade=orphan, an apply or patch that restores its former dependent's owner
-    reference should raise a 409 error. The dependent should survive even if RBAC prevents checking whether the owner
-    exists.
+    """When a ConfigMap's owner was deleted with --cascade=orphan, an apply or patch that would put the owner reference
+    back should raise a 409 error. Otherwise the ConfigMap would be garbage collected.
     """
     if not readable:
         server.forbid(SECRETS)
@@ -262,8 +261,8 @@ async def test_reconciled_object_is_neither_self_owned_nor_recreated(server):
 
 
 async def test_constantly_changing_object_is_still_applied(server):
-    """When another client changes a ConfigMap just before every PATCH request, `Context.apply` should still succeed and
-    keep the owner reference.
+    """When an operator updates a ConfigMap that it owns, and another client edits the ConfigMap just before every PATCH
+    request, `Context.apply` should still succeed and leave `ownerReferences` intact.
     """
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map()))
 
@@ -277,9 +276,8 @@ async def test_constantly_changing_object_is_still_applied(server):
 
 
 async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(server, site, collector, parent):
-    """When RBAC forbids reading a ConfigMap's owner, `Context.apply` should still refuse to restore an owner reference
-    that --cascade=orphan removed. A reference from another namespace should be rejected too, if the reconciled object
-    has the same owner.
+    """When a manifest would restore an owner reference that --cascade=orphan removed, or names an owner known to be in
+    another namespace, `Context.apply` should raise, even if RBAC forbids reading that owner.
     """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
@@ -300,8 +298,8 @@ async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(se
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
-    """When an object was orphaned several reconciles ago and RBAC forbids reading its deleted owner, applying or
-    patching the object should not restore the owner reference. The log should suggest granting `get`.
+    """When a ConfigMap's owner is deleted with --cascade=orphan and later reconciles still try to set that owner, the
+    ConfigMap should not end up garbage collected, even if RBAC forbids checking whether the owner exists.
     """
     server.forbid(SECRETS)
     runs = []
@@ -333,9 +331,8 @@ async def test_owner_is_kept_if_discovery_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("by", ["the finalizer", "a user"])
 async def test_object_created_by_a_finalizer_gets_no_owner_once_orphaned(server, collector, by):
-    """When a finalizer function creates a ConfigMap during a foreground deletion and a user then switches to
-    --cascade=orphan, the ConfigMap should not get its usual owner reference after the cleanup. Reapplying the ConfigMap
-    with `owned=False` should have the same effect.
+    """When a controller's cleanup code creates a ConfigMap during a foreground deletion, and a user then switches the
+    deletion to --cascade=orphan, the ConfigMap should be left without an owner reference.
     """
 
     async def finalize(_, context):
@@ -359,9 +356,8 @@ def applying(body=None, **options):
 
 
 async def test_owner_is_set_at_once_during_a_background_deletion(server):
-    """When a finalizer function applies a new ConfigMap during a background deletion, the ConfigMap should be created
-    with an owner reference to the terminating object. In a foreground deletion, that reference would be added only
-    after the cleanup.
+    """When an object is deleted with background propagation and its controller applies a new ConfigMap while cleaning
+    up, the ConfigMap should be owned by that object from the start.
     """
     seen = []
 

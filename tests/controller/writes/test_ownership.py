@@ -186,10 +186,9 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
         await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
 
 
-async def test_shared_fields_stay_until_their_contributor_releases_them(server):
-    """When the reconciles of several objects each apply an entry to one ConfigMap, and one object's finalizer then
-    applies no fields, only that object's entry should be removed. These applies use `shared=True`, which gives each
-    object its own field manager.
+async def test_empty_shared_apply_removes_only_the_entry_of_its_own_object(server):
+    """When several custom resources each apply an entry to one ConfigMap under separate field managers (`shared=True`),
+    applying an empty manifest for one of them should remove only that resource's entry.
     """
     names = ["x" * 200 + last for last in "yz"]
     for name in names:
@@ -221,9 +220,9 @@ async def test_shared_fields_stay_until_their_contributor_releases_them(server):
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
 async def test_generated_role_grants_delete_only_if_adoption_is_possible(server, adopt, exists):
-    """When an operator's applies could adopt existing ConfigMaps, the RBAC role that the fake API server generates from
-    its requests should grant `delete` on ConfigMaps, and otherwise not. The OwnerReferencesPermissionEnforcement
-    admission plugin requires that verb for changing owner references.
+    """When the fake API server generates an RBAC role for an operator that applies ConfigMaps, it should grant `delete`
+    only if the operator may add owners to existing ConfigMaps. The OwnerReferencesPermissionEnforcement admission
+    plugin requires this.
     """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
@@ -235,8 +234,8 @@ async def test_generated_role_grants_delete_only_if_adoption_is_possible(server,
 
 
 async def test_rejected_block_owner_deletion_is_omitted_and_retried_later(server, caplog):
-    """When the API server forbids `blockOwnerDeletion` in an owner reference, `Context.apply` should resend the object
-    without that flag and log one warning. An apply 800 s later should set the flag again.
+    """When the API server forbids `blockOwnerDeletion` in an owner reference, `Context.apply` should warn once and omit
+    the flag. It should try the flag again after a while, in case permission has been granted.
     """
     refusal = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion if an ownerReference refers to")
     server.faults.add(match(when=lambda request: b"blockOwnerDeletion" in request.body), refusal)
@@ -298,8 +297,8 @@ async def test_a_skipped_write_returns_the_kind(server, verb):
 
 
 async def test_a_skipped_patch_needs_no_discovery(server):
-    """When `Context.patch_object` skips a no-op patch while API discovery is down, it should still return the object
-    with `kind: ConfigMap`, although the caller named only the plural `configmaps`.
+    """When API discovery is down and a patch would not change a cached ConfigMap, `Context.patch_object` should still
+    succeed and return the ConfigMap, including its `kind`.
     """
     server.create(CONFIG_MAPS, THEIRS)
     resource = Resource("", "v1", "configmaps")
@@ -321,9 +320,8 @@ async def apply_after_restart(server, setup, body, **options):
 @every_cache
 @pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
 async def test_operator_recognizes_its_shared_object_after_removing_all_fields(server, setup, metadata):
-    """When an operator creates a ConfigMap under a per-object field manager (`shared=True`) and later removes all its
-    applied fields, it should still count as the ConfigMap's creator. `apply(adopt=False)`, which rejects objects
-    created by others, should succeed.
+    """When an operator creates a ConfigMap, removes all the fields that it applied, and restarts, the operator should
+    still recognize the ConfigMap as its own and be able to fill it again.
     """
     body = config_map(**metadata)
     for _ in range(2):
@@ -336,9 +334,8 @@ async def test_operator_recognizes_its_shared_object_after_removing_all_fields(s
 
 
 async def test_removing_shared_fields_does_not_claim_another_operators_object(server):
-    """When a ConfigMap is annotated as another operator's, contributing a label to it and removing the label again
-    should not make the ConfigMap ours. `apply(adopt=False)`, which rejects objects created by others, should still
-    raise ValueError.
+    """When an operator adds a label to another operator's ConfigMap and removes the label again, it should not conclude
+    that it created the ConfigMap. An apply restricted to its own objects should raise ValueError.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop", annotations={"kube-informer/applied-by": "other"}))
     for body in (LABELLED, NAME_ONLY):
@@ -348,8 +345,8 @@ async def test_removing_shared_fields_does_not_claim_another_operators_object(se
 
 
 async def test_removing_shared_fields_keeps_the_operators_other_fields(server):
-    """When a reconcile removes the ConfigMap entries that it applied under a per-object field manager (`shared=True`),
-    the entries written by `Context.get_or_create` and by an ordinary apply should stay.
+    """When an operator has written to one ConfigMap under several field managers and applies an empty manifest under
+    one of them, the entries written under the others should stay.
     """
     async with stepping(server) as step:
         await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
@@ -374,9 +371,8 @@ async def test_an_object_created_with_only_a_name_is_ours(server, setup):
 
 @every_cache
 async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup):
-    """When an operator applies a manifest with nothing but `metadata.name` to another client's ConfigMap, the apply
-    should succeed without annotating the ConfigMap as the operator's. Adding a label with adoption disabled should
-    still raise ValueError.
+    """When an operator applies a manifest containing only `metadata.name` to another client's ConfigMap, the apply
+    should succeed, but the operator should not treat the ConfigMap as its own afterwards.
     """
     server.create(CONFIG_MAPS, THEIRS)
     found = await apply_after_restart(server, setup, NAME_ONLY, owned=False, adopt=False)
@@ -387,9 +383,9 @@ async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup
 
 @pytest.mark.parametrize("verb", ["get_or_create", "create"])
 @pytest.mark.parametrize("body", [LABELLED, NAME_ONLY], ids=["sent", "skipped"])
-async def test_owned_false_warns_of_a_remaining_owner(server, caplog, verb, body):
-    """When `create` or `get_or_create` has set an owner reference, a later `apply(owned=False)` cannot remove it. The
-    apply should warn once, and show a patch that does remove the reference.
+async def test_apply_warns_if_it_cannot_remove_an_owner_reference(server, caplog, verb, body):
+    """When an apply asks for no owner reference (`owned=False`) but cannot remove one set by an earlier create,
+    `Context.apply` should warn once and suggest a patch that removes it.
     """
     async with stepping(server, owning()) as step:
         await step(lambda context: getattr(context, verb)(CONFIG_MAPS, config_map()))
@@ -411,9 +407,8 @@ unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shar
 @every_cache
 @unowned_or_shared
 async def test_operator_can_refill_its_empty_object_after_another_client_edits_it(server, setup, options):
-    """When an operator has created an empty ConfigMap and another client has labelled it, the operator should be able
-    to reapply it empty and then add data, even with adoption disabled. This should work again after the other client
-    overwrites that data.
+    """When an operator creates an empty ConfigMap and another client edits it, the operator should still recognize the
+    ConfigMap as its own and be able to apply data to it.
     """
     await apply_after_restart(server, setup, NAME_ONLY, owned=False)
     server.patch(CONFIG_MAPS, "c", LABELLED, namespace="shop")
@@ -425,8 +420,8 @@ async def test_operator_can_refill_its_empty_object_after_another_client_edits_i
 
 
 async def test_apply_recreates_a_deleted_object_that_had_another_controller(server):
-    """When an operator has written to another controller's ConfigMap, which is then deleted, `Context.apply` should be
-    able to recreate the ConfigMap with adoption disabled. This holds even though no informer saw the deletion.
+    """When a ConfigMap last seen as another controller's is deleted without the operator noticing, `Context.apply`
+    should create a new one under that name instead of rejecting it as someone else's.
     """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))

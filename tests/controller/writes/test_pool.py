@@ -122,8 +122,8 @@ async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, worke
 
 
 async def test_backoff_ends_after_a_crash_loop(server):
-    """When a controller has backed off because its new pods kept crashing, and the crashes stop, it should return to
-    the desired number of pods. Having to replace a deleted pod every ten seconds should not keep it in backoff.
+    """When a ReplicaSet-like controller has slowed its pod creation because new pods kept crashing, it should return to
+    the desired number of pods once the crashes stop.
     """
     lifetimes = [0.5] * 1000
     crash_new_pods(server, "fails", lifetimes)
@@ -138,9 +138,9 @@ async def test_backoff_ends_after_a_crash_loop(server):
 
 
 @pytest.mark.parametrize("cache", ["cached", "not selected", "none", "lagging", "others are deleted"])
-async def test_unconditional_create_backs_off_with_any_cache(server, caplog, cache):
-    """When a periodic reconcile creates another ConfigMap with generateName every time, the controller should back off
-    and warn once, whether the ConfigMap cache is current, lagging or missing.
+async def test_creating_another_object_on_every_reconcile_is_slowed_down(server, caplog, cache):
+    """When a buggy reconcile function creates one more ConfigMap with generateName on every call, the controller should
+    slow the reconciles down and warn once, whether or not the ConfigMaps are cached.
     """
     server.create(WEBSITES, website())
     setup = {"not selected": owning(label_selector="a=b"), "none": lambda *_: None}.get(cache, owning())
@@ -170,8 +170,8 @@ async def _without_events(exchange, proceed):
 
 
 async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, caplog):
-    """When another client deletes a ConfigMap every five seconds and the reconcile recreates it under the same name,
-    the controller should neither back off nor warn.
+    """When another client deletes a ConfigMap every five seconds, the controller should recreate it promptly each time,
+    without mistaking these replacements for a runaway create loop.
     """
     server.create(WEBSITES, website())
 
@@ -187,8 +187,8 @@ async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, capl
 
 
 async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server):
-    """When a controller wants ten pods, creates only one per reconcile, and loses each after 100 s, it should still
-    reach and maintain ten. The library slows down reconciles that repeat a create, which must not prevent this.
+    """When a controller wants ten pods and creates only one per reconcile, it should reach and maintain ten, even
+    though every pod is deleted after 100 seconds.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -207,9 +207,9 @@ async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server
     assert sizes == {10}
 
 
-async def test_backoff_ends_after_growth_without_a_spec_change(server):
-    """When a controller scales up one pod at a time without any spec change, it should afterwards replace deleted pods
-    promptly. Such growth looks like a runaway create loop, but any backoff that it causes must end.
+async def test_deleted_pods_are_replaced_promptly_after_a_gradual_scale_up(server):
+    """When a controller has scaled up one pod at a time without any spec change, it should go on replacing deleted pods
+    promptly, instead of staying throttled as a suspected runaway create loop.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())

@@ -87,8 +87,8 @@ async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field
     [("only allowed for updateStrategy 'RollingUpdate'", True), ("must be greater than minReadySeconds", False)],
 )
 async def test_error_suggests_removal_only_if_the_field_must_be_absent(server, message, has_advice):
-    """When an apply is rejected because of a field that the server defaulted, the error should suggest removing the
-    field if the server says "only allowed for ...", but not if it says "must be greater than ...".
+    """When an apply gets a 422 about a stored field that the manifest omits, the error should suggest patching that
+    field to None only if the field is forbidden, rather than merely out of range.
     """
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     live = {"metadata": {"name": "b", "namespace": "shop", "managedFields": [entry]}, "spec": {"kept": 1}}
@@ -162,10 +162,9 @@ async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server)
         ("spec.probe.exec", "is invalid", 0),
     ],
 )
-async def test_dry_run_follows_a_422_only_if_a_leftover_field_may_be_the_cause(server, field, message, dry_runs):
-    """When `Context.apply` gets a 422 for an object without managedFields, it should investigate with a dry run only if
-    a leftover field could be the cause. An example is a stored `httpGet` probe that clashes with an applied `exec`
-    probe.
+async def test_422_is_diagnosed_by_dry_run_only_if_a_stored_field_may_clash(server, field, message, dry_runs):
+    """When a 422 suggests that a manifest clashes with a stored field, such as a new `exec` probe with an old
+    `httpGet`, `Context.apply` should check that suspicion with a dry run. Other 422s should cause none.
     """
     stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
     body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})

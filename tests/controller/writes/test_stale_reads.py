@@ -49,8 +49,7 @@ def edit_status(server, **status) -> None:
 
 async def test_status_patch_writes_only_what_changed_since_the_last_get(server):
     """When a reconcile rereads its object with `Context.get` and changes one field in a copy of the status,
-    `patch_status` should write only that field. This holds even if the field returns to the value it had when the
-    reconcile began.
+    `Context.patch_status` should write only that field, so that another client's concurrent edit survives.
     """
 
     async def act(_, context):
@@ -108,7 +107,7 @@ async def test_status_patch_with_a_stale_version_conflicts(server, status, condi
     assert (await reconciled(server, Site, {}, act, {"size": 1}))["status"] == {"size": 7}
 
 
-async def test_own_writes_do_not_outdate_the_version_of_a_status_patch(server):
+async def test_two_status_patches_in_one_reconcile_can_share_a_resource_version(server):
     """When one reconcile passes the same resourceVersion in two consecutive status patches, both `Context.patch_object`
     calls should succeed. The library advances the precondition past the reconcile's own writes, so only other clients
     cause a conflict.
@@ -125,9 +124,9 @@ async def test_own_writes_do_not_outdate_the_version_of_a_status_patch(server):
 
 @pytest.mark.parametrize("form", ["dict", "instance"])
 @pytest.mark.parametrize("conditions", [(), (READY,)])
-async def test_copied_metadata_is_no_precondition_of_a_status_patch(server, form, conditions):
-    """When a status patch includes the object's whole metadata as it was read, the stale resourceVersion in it should
-    not act as a precondition, and another client's status edit should be kept.
+async def test_status_patch_with_a_stale_copy_of_the_metadata_does_not_conflict(server, form, conditions):
+    """When a reconcile copies an object's whole metadata into a status patch, and another client has since edited a
+    different status field, the patch should succeed despite its stale resourceVersion and keep that edit.
     """
 
     async def act(site, context):

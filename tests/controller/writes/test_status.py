@@ -176,10 +176,9 @@ both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object
 @libraries
 @with_and_without_a_model
 @both_methods
-async def test_replace_writes_unset_defaults(server, caplog, library, typed, through):
-    """When a reconcile writes a pydantic or msgspec status with `replace=True`, unset fields should lose their stored
-    values: pydantic writes their defaults, and msgspec with `omit_defaults` removes them. Stored conditions and fields
-    unknown to the model should stay.
+async def test_replacing_the_status_resets_fields_left_at_their_defaults(server, caplog, library, typed, through):
+    """When a reconcile overwrites the status (`replace=True`) with a pydantic or msgspec object such as
+    `Status(phase="Failed")`, fields left at their defaults, such as `ready`, should lose their old stored values.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -192,10 +191,9 @@ async def test_replace_writes_unset_defaults(server, caplog, library, typed, thr
 @libraries
 @with_and_without_a_model
 @both_methods
-async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, through):
-    """When a reconcile patches the status with a pydantic or msgspec object that leaves fields unset, those fields
-    should keep their stored values. Each one that differs from its default should cause one warning that suggests
-    `replace=True`.
+async def test_status_patch_warns_that_unset_fields_keep_their_stored_values(server, caplog, library, typed, through):
+    """When a pydantic or msgspec status leaves `ready` at its default of False while the API server has True, a status
+    patch should keep True and warn once, because the caller may have expected False.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -209,8 +207,8 @@ async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, t
 
 @libraries
 async def test_stored_default_logs_no_warning(server, caplog, library):
-    """When `Context.patch_status` gets a pydantic or msgspec object that leaves `ready` unset, and the stored `ready`
-    already equals the default, it should log no warning. It warns only if an unset field keeps a non-default value.
+    """When a pydantic or msgspec status leaves `ready` at its default of False and the API server also has False,
+    `Context.patch_status` should not warn that the two values differ.
     """
     server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
     cls = status_class(library)
@@ -220,8 +218,9 @@ async def test_stored_default_logs_no_warning(server, caplog, library):
 
 @pytest.mark.parametrize("replace", [True, False])
 async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
-    """When a nested pydantic model leaves `status.dns.ready` unset, `Context.patch_status(replace=True)` should write
-    the field's default. Without `replace`, the stored value should stay, and a warning should name the field.
+    """When a nested pydantic model leaves `status.dns.ready` at its default, `Context.patch_status` should write that
+    default only if told to overwrite instead of merge (`replace=True`). Otherwise it should warn that the old value
+    remains.
     """
     server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
     dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
@@ -233,8 +232,8 @@ async def test_nested_unset_default_is_written_only_with_replace(server, caplog,
 
 
 async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
-    """When a field of a status Struct is `msgspec.UNSET`, the status patch should keep that field's stored value, even
-    with `replace=True`.
+    """When `Context.patch_status` gets a msgspec Struct in which a field is `msgspec.UNSET`, it should keep that
+    field's stored value, even if told to overwrite instead of merge (`replace=True`).
     """
     server.patch(WEBSITES, "a", {"status": {"ready": True}}, namespace="shop")
     cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
@@ -243,8 +242,8 @@ async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
 
 
 async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
-    """When a pydantic status leaves `ready` unset and the API server has a non-default value under the alias `isReady`,
-    `Context.patch_status` should warn that `status.ready` keeps its stored value.
+    """When a pydantic status leaves `ready` at its default of False while the API server has True under the alias
+    `isReady`, `Context.patch_status` should warn that the stored value will not be reset to False.
     """
     pydantic = pytest.importorskip("pydantic")
     server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")

@@ -25,10 +25,9 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_writes_use_the_right_metric_verb_event_type_and_namespace(server):
-    """When a reconcile calls `patch`, `patch_status` and `apply`, the metric `informer_writes_total` should count each
-    under its own `verb` label. The test also checks that an Event defaults to Normal, and that LISTs for a single
-    object stay in its namespace.
+async def test_each_kind_of_write_is_counted_under_its_own_verb_label(server):
+    """When a reconcile calls `Context.patch`, `Context.patch_status` and `Context.apply`, the metric
+    `informer_writes_total` should count each under its own `verb` label.
     """
     registry = CollectorRegistry()
 
@@ -60,7 +59,7 @@ def patching(patch):
 
 
 @pytest.mark.usefixtures("child")
-async def test_noop_patch_is_skipped_using_the_cache_of_the_right_namespace(server):
+async def test_noop_patch_is_skipped_when_informers_watch_different_namespaces(server):
     """When two ConfigMap informers watch different namespaces, `patch_object` should consult the one for the target's
     namespace, and skip a patch that would change nothing.
     """

@@ -34,9 +34,8 @@ def unblock(server: Simulation) -> None:
 
 
 async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simulation, api: Any) -> None:
-    """When node n1 is waiting for a PDB and a node whose drain began earlier starts to need that PDB too, the `Drainer`
-    should request exactly one reconcile of n1. The earlier drain goes first, so n1's status should change to "waits for
-    its turn".
+    """When draining nodes queue for a PDB's next allowed disruption and one node moves ahead of another, the drain
+    should request exactly one reconcile of the overtaken node.
     """
     server.nodes(2)
     block(server)
@@ -55,11 +54,11 @@ async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simula
 
 
 @pytest.mark.parametrize(("allowed", "reason"), [(0, UNTIL_READY), (1, ITS_TURN)], ids=["blocking", "allowing"])
-async def test_second_node_reports_why_it_waits_if_get_of_the_first_fails(
+async def test_second_node_waits_while_the_first_cannot_be_read(
     server: Simulation, api: Any, allowed: int, reason: str
 ) -> None:
-    """When two draining nodes have pods under one PDB and the first node's GET fails, the `Drainer` should report the
-    second node's pod as blocked. The reason should be "waits for its turn" only if the PDB allows a disruption.
+    """When two nodes are draining and a GET of the first fails, the drain should report the second node's PDB-protected
+    pod as waiting. The first node has priority and may need every disruption that the PDB allows.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
@@ -71,9 +70,8 @@ async def test_second_node_reports_why_it_waits_if_get_of_the_first_fails(
 
 
 async def test_second_node_proceeds_once_the_first_has_nothing_to_evict(server: Simulation, api: Any) -> None:
-    """When slow requests finally show that the first of two nodes has only a terminating pod, `drain` should
-    immediately evict the second node's PDB-protected pod. Until then, the PDB's one allowed disruption is reserved for
-    the first node.
+    """When two nodes are draining, `drain` should evict the second node's PDB-protected pod as soon as it learns that
+    the first node, which has priority, has nothing to evict.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -85,8 +83,8 @@ async def test_second_node_proceeds_once_the_first_has_nothing_to_evict(server: 
 
 
 async def test_first_node_keeps_its_priority_during_a_slow_get(server: Simulation, api: Any) -> None:
-    """When a PDB blocks pods on two nodes and then allows one disruption during a slow GET of the first node, the
-    `Drainer` should still evict the first node's pod.
+    """When a PDB blocks pods on two draining nodes and then allows one disruption, the node that began draining first
+    should get that disruption, even if API requests for that node are slow.
     """
     block(server)
     first, _ = map(server.pod, server.nodes(2))
@@ -106,8 +104,8 @@ async def test_first_node_keeps_its_priority_during_a_slow_get(server: Simulatio
 
 
 async def test_node_that_is_no_longer_reconciled_does_not_delay_the_next(server: Simulation, api: Any) -> None:
-    """When a PDB blocks pods on two nodes and the operator ignores a request to reconcile the first node, the `Drainer`
-    should evict the second node's pod once the PDB allows.
+    """When two draining nodes queue for a PDB's next allowed disruption and the operator stops reconciling the first,
+    the second node's pod should be evicted as soon as the PDB allows it.
     """
     block(server)
     first, second = map(server.pod, server.nodes(2))
@@ -137,8 +135,8 @@ async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api:
 async def test_blocked_pod_is_explained_by_the_429_and_not_by_a_stale_pdb(
     server: Simulation, api: Any, change: str
 ) -> None:
-    """When an eviction gets a 429 although the cached PDB allows it, the `Drainer` should use the response to explain
-    why the pod is blocked. It should distinguish a PDB with no disruptions left from one that is still being processed.
+    """When an eviction gets a 429 although the cached PDB allows a disruption, the drain's progress report should take
+    the reason for the block from the response, not from the stale PDB.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     server.pod(*server.nodes(1))
@@ -152,8 +150,8 @@ async def test_blocked_pod_is_explained_by_the_429_and_not_by_a_stale_pdb(
 
 
 async def test_disruption_taken_by_another_client_does_not_delay_the_retry(server: Simulation, api: Any) -> None:
-    """When a blocking PDB briefly allows a disruption but another client uses it first, `drain` should not restart its
-    retry timer. That timer sends one eviction every 30 s in case the cached PDB is stale.
+    """When a PDB blocks a pod, `drain` should try the eviction after 30 s. That wait should not restart if the PDB
+    briefly allows a disruption that another client takes first.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -164,9 +162,9 @@ async def test_disruption_taken_by_another_client_does_not_delay_the_retry(serve
     assert times_of(server, EVICTION) == [10, 30]
 
 
-async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
-    """When a PDB allows one eviction at 10 s and then blocks again, `drain` should restart its 30 s retry timer, and
-    try the next pod at 40 s.
+async def test_next_eviction_is_tried_30_seconds_after_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
+    """When a blocking PDB lets one pod be evicted and then blocks again, `drain` should wait a full 30 s from that
+    eviction before trying the next pod.
     """
     block(server)
     for node in server.nodes(1) * 2:
@@ -177,8 +175,8 @@ async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulatio
 
 
 async def test_pdb_that_never_blocked_records_no_latency(server: Simulation, api: Any) -> None:
-    """When a PDB allows disruptions throughout a drain, its status updates should add no sample to
-    `eviction_resume_latency_seconds`.
+    """When a PDB never blocks a drain, the drain should record nothing in `eviction_resume_latency_seconds`. That
+    metric measures how quickly evictions resume after a PDB stops blocking.
     """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -214,8 +212,8 @@ async def test_report_keeps_the_first_error_message(server: Simulation, api: Any
 
 
 async def test_gauge_counts_failed_evictions_once_per_pdb(server: Simulation, api: Any) -> None:
-    """When the evictions of three pods on one node fail and those pods belong to two PDBs, the `eviction_blocked_keys`
-    gauge should be 2: one per PDB, and not one per pod.
+    """When evictions fail for three pods that belong to two PDBs, the Prometheus gauge for blocked evictions should be
+    2, because pods under the same PDB count only once.
     """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -261,8 +259,8 @@ async def test_pod_deleted_before_the_response_counts_as_evicted(server: Simulat
 async def test_rejected_pod_is_retried_early_only_when_it_finishes(
     server: Simulation, api: Any, phase: str, times: list[int]
 ) -> None:
-    """When a pod is updated after a webhook denied its eviction, `drain` should retry early only for the update that
-    changes the pod's phase to Succeeded.
+    """When a webhook denies a pod's eviction, `drain` should retry after 5 s, or immediately if the pod reaches phase
+    Succeeded. A mere annotation change should not trigger a retry.
     """
     pod = server.pod(*server.nodes(1))
     server.evictions.deny("later")
@@ -307,9 +305,9 @@ async def test_unrelated_new_pod_is_evicted_immediately(server: Simulation, api:
     assert evicted_at(server, "db-1") == 2
 
 
-async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, api: Any) -> None:
-    """When only one node is drained and the first LIST of PDBs fails, `drain` should evict without waiting for the PDB
-    cache, because no other node competes for disruptions.
+async def test_single_node_drain_evicts_at_once_even_if_listing_pdbs_fails(server: Simulation, api: Any) -> None:
+    """When `drain` is given a single node and its first LIST of PDBs fails, it should evict the node's pod immediately
+    instead of waiting to retry that LIST.
     """
     pod = server.pod(*server.nodes(1))
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
@@ -320,9 +318,9 @@ async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, a
 # ---------------------------------------------------------------- when the next step is due
 
 
-async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, api: Any) -> None:
-    """When a `Drainer` fails to list PDBs and a slow eviction then outlasts the backoff for that LIST, it should
-    request a requeue after one second.
+async def test_overdue_retry_of_a_pdb_list_requests_a_prompt_requeue(server: Simulation, api: Any) -> None:
+    """When a LIST of PDBs fails and its retry becomes overdue during a slow eviction, the drain should ask to be
+    requeued promptly, so that the LIST can be retried.
     """
     server.pod(*server.nodes(1), stops_after=None)
     server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
@@ -409,8 +407,8 @@ async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation,
 
 
 async def test_pod_update_after_an_uncordon_still_requests_a_reconcile(server: Simulation, api: Any) -> None:
-    """When someone uncordons a node during its drain and one of its pods is then updated, the `Drainer` should still
-    request a reconcile of that node.
+    """When someone uncordons a node in the middle of its drain, the drain should keep watching the node's pods, so that
+    a later pod update triggers a reconcile of the node.
     """
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
@@ -429,9 +427,9 @@ async def test_pod_update_after_an_uncordon_still_requests_a_reconcile(server: S
 # ---------------------------------------------------------------- pods that tolerate the cordon
 
 
-async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
+async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server: Simulation, api: Any) -> None:
     """When two nodes are drained in sequence and each already runs a replica that tolerates the cordon, `drain` should
-    evict both replicas. A drain spares such a pod only if it was created to replace an evicted pod.
+    evict the second replica too, not mistake it for the first one rescheduled.
     """
     nodes = server.nodes(2)
     for node in nodes:
@@ -440,10 +438,9 @@ async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, 
     assert (node.evicted, node.left) == (("default/web-1",), ())
 
 
-async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When a malformed pod that tolerates the cordon becomes decodable after another replica's eviction, `drain` should
-    evict it too. It must not be mistaken for that replica's replacement, which a drain spares to avoid evicting
-    forever.
+async def test_malformed_pod_is_evicted_once_it_is_repaired(server: Simulation, api: Any) -> None:
+    """When a malformed pod is repaired in the middle of a drain, `drain` should evict it like any pod that was there
+    from the start, even if it tolerates the cordon.
     """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -485,8 +482,8 @@ async def test_replacements_of_many_workloads_are_recognized(server: Simulation,
 async def test_last_replica_waits_for_an_externally_deleted_one(
     server: Simulation, api: Any, phase: str, seconds: int
 ) -> None:
-    """When one of a workload's two replicas is already terminating, `drain` should delay the eviction of the other,
-    unless the terminating pod's phase is Succeeded.
+    """When another client has deleted one of two replicas, `drain` should wait for that pod to terminate before
+    evicting the other, to avoid downtime. A deleted pod that has already completed should cause no wait.
     """
     nodes = server.nodes(2)
     other, last = (server.pod(node, stops_after=9) for node in nodes)
@@ -523,8 +520,8 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
 async def test_replacement_is_not_looked_for_ten_minutes_after_an_eviction(
     server: Simulation, api: Any, pause: int, lists: int
 ) -> None:
-    """When one replica was evicted over ten minutes ago, a `Drainer` with `keep_one_ready=True` should evict the next
-    without looking for a replacement pod. After only one minute, it should still look.
+    """When a drain is configured to keep one replica ready, it should check whether recently evicted replicas were
+    replaced before evicting the last one. An eviction over ten minutes ago should no longer count as recent.
     """
     for node in server.nodes(3)[:2]:
         server.pod(node)
@@ -552,8 +549,8 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
 async def test_wait_for_volumes_is_still_reported_after_a_failed_get(
     server: Simulation, api: Any, uncordoned: bool
 ) -> None:
-    """When a `Drainer` is waiting only for a node's volumes to detach and the node's GET fails, it should keep
-    reporting `detaching=True`. If a watch event has shown that the node was uncordoned, it should report False.
+    """When a drain is waiting for a cordoned node's volumes to detach and a GET of the node fails, the drain's progress
+    report should still say that volumes are detaching.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:

@@ -40,8 +40,8 @@ PODS = st.builds(
 def test_disruptions_are_granted_in_order_up_to_the_limit(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
-    """When a PDB allows some disruptions and covers pods on several draining nodes, the drain should pick at most that
-    many pods, starting with the first node. If no pod can be evicted yet, the drain should schedule a recheck.
+    """When pods on several draining nodes share a PDB that allows N > 0 disruptions, the drain should choose at most N
+    pods to evict, starting with the node that began draining first.
     """
     queue = BudgetQueue({}, probe_at, uncounted)
     for rank, pods in reversed(list(enumerate(nodes))):
@@ -75,7 +75,9 @@ def waiting_node(name: str, rank: int, state: State = State.WAITING, overdue_at:
 
 
 def test_restarted_drain_moves_to_the_back() -> None:
-    """When a node's drain is restarted while the node is queued for a PDB, `BudgetQueue` should move it to the back."""
+    """When draining nodes take turns at using a PDB's allowed disruptions and one node's drain is restarted, that node
+    should move to the back of the line.
+    """
     queue = BudgetQueue()
     for name, rank in [("n0", 0), ("n1", 1), ("n0", 2)]:
         queue.put(waiting_node(name, rank))
@@ -92,10 +94,11 @@ def test_restarted_drain_moves_to_the_back() -> None:
     ],
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
-def test_only_idle_decisions_are_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
-    """When a drain decides that all pods under a PDB must keep waiting, it should mark that decision as cacheable
-    (`is_idle`). A decision is not cacheable if a pod is evictable, an eviction is in flight, or a node's drain has
-    stalled.
+def test_choice_of_pods_to_evict_is_cacheable_only_while_all_must_wait(
+    headroom: int, state: State, overdue_at: float, is_idle: bool
+) -> None:
+    """When a drain works out which pods a PDB lets it evict, it should mark the result as cacheable only if every pod
+    must wait, no eviction is in flight and no node's drain has stalled.
     """
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))

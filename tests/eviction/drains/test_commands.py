@@ -104,7 +104,9 @@ async def test_on_cordon_is_called_once_per_newly_cordoned_node(server: Simulati
 
 
 async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, api: Any) -> None:
-    """When the list of pods responds with the same page again and again, the drain should say so and back off."""
+    """When the API server keeps returning the same continue token for a LIST of pods, `drain` should back off instead
+    of paging forever, and finally raise an error that says "the server repeats itself".
+    """
     server.nodes(1)
     page = {"kind": "PodList", "metadata": {"resourceVersion": "1", "continue": "again"}, "items": []}
     server.faults.add(match("list", PODS), faults.Answer(200, json.dumps(page)), times=500)
@@ -270,9 +272,9 @@ PERMANENT_FAILURES: dict[str, Callable[[Simulation], object]] = {
 
 
 @pytest.mark.parametrize("text", PERMANENT_FAILURES)
-async def test_permanent_failure_ends_only_its_own_node(server: Simulation, api: Any, text: str) -> None:
-    """When two nodes share a PDB and the first has a problem that retries cannot fix, `drain` should fail the first
-    node long before the timeout, and still drain the second.
+async def test_permanent_failure_on_one_node_does_not_stop_the_other(server: Simulation, api: Any, text: str) -> None:
+    """When one of two nodes has a problem that retries cannot fix, `drain` should still drain the other node, and raise
+    an error without waiting for its timeout.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -313,12 +315,11 @@ async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulati
 
 
 @pytest.mark.parametrize(("given", "sent"), [(None, None), (7, 7), (0, 1)])
-async def test_unmanaged_pod_with_emptydir_needs_more_than_force(
+async def test_unmanaged_emptydir_pod_needs_force_and_delete_emptydir_data(
     server: Simulation, api: Any, given: int | None, sent: int | None
 ) -> None:
-    """When a node has an unmanaged pod with an `emptyDir`, `drain(force=True)` should evict nothing unless
-    `delete_emptydir_data` is also set. The evictions should then carry the caller's `grace_period`, with 0 raised to 1
-    s to avoid a force deletion.
+    """When a node has an unmanaged pod with an `emptyDir` volume, `drain` should evict the node's pods only if both
+    `force` and `delete_emptydir_data` are set.
     """
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
@@ -396,7 +397,9 @@ async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api:
 
 
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
-async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, trouble: str) -> None:
+async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
+    server: Simulation, api: Any, trouble: str
+) -> None:
     """When two nodes share a PDB and an eviction on the first hangs or keeps failing, `drain` should still finish the
     second node within seconds.
     """
@@ -458,8 +461,8 @@ async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation,
 
 @pytest.mark.long
 async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
-    """When a database's PDB blocks pods on the first two of six nodes, `drain` should finish the other four without
-    extra delay. This holds although all six nodes also run PDB-protected web and cache pods.
+    """When a PDB blocks pods on the first two of six nodes, `drain` should finish the other four nodes just as fast as
+    it would without those blocked pods.
     """
 
     async def done_at(*, blocked: bool) -> dict[str, float]:
@@ -560,11 +563,11 @@ async def test_forbidden_pdbs_fall_back_to_the_throttle(
 
 
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
-async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
+async def test_existing_pod_noticed_late_is_evicted_despite_tolerating_the_cordon(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
 ) -> None:
-    """When an existing pod that tolerates the cordon becomes decodable or starts to match `pod_selector` mid-drain,
-    `drain` should evict that pod. Tolerating the cordon exempts only pods that were created to replace an evicted pod.
+    """When `drain` notices an existing pod late, for example because its labels only now match `pod_selector`, it
+    should evict that pod even if the pod tolerates the cordon.
     """
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
@@ -637,7 +640,9 @@ async def test_status_is_reported_on_change_or_else_logged_every_minute(
 
 
 async def test_small_drain_reads_only_its_own_pods(server: Simulation, api: Any) -> None:
-    """When a few nodes are drained, only their pods should be read."""
+    """When `drain` is given only two nodes, it should list and watch pods with a `spec.nodeName` field selector for
+    each node, instead of reading every pod in the cluster.
+    """
     await drain(api, server.nodes(3)[:2])
     asked = {one.query.get("fieldSelector") for one in server.lists(PODS) + server.watches(PODS)}
     assert asked == {"spec.nodeName=n0", "spec.nodeName=n1"}

@@ -84,9 +84,9 @@ def known(name: str, selector: object) -> KnownBudget:
 
 
 @pytest.mark.parametrize("form", ["matchLabels", "In", "Exists"])
-def test_shared_label_does_not_defeat_the_index(work: Counter[str], form: str) -> None:
-    """When 500 PDBs all have `instance=shop` in their selectors, `KnownBudgets.selecting` should still find a pod's PDB
-    by evaluating at most two selectors.
+def test_pdb_lookup_stays_cheap_when_all_selectors_share_a_label(work: Counter[str], form: str) -> None:
+    """When 500 PDBs have different selectors that all include `instance=shop`, the library should find a pod's PDB by
+    evaluating at most two selectors, not all 500.
     """
     budgets = KnownBudgets()
     for name in (f"app-{number}" for number in range(500)):

@@ -76,9 +76,9 @@ async def test_evictions_are_serialized_only_under_a_pdb(
     assert [at for at, _ in server.asked] == times
 
 
-async def test_a_permanent_rejection_is_not_hammered(server: Simulation, api: Any) -> None:
-    """When every eviction gets a 403 and `Drainer.step` is called every second, it should retry twice and then back
-    off.
+async def test_forbidden_eviction_backs_off_after_three_attempts(server: Simulation, api: Any) -> None:
+    """When a pod's eviction keeps getting a 403, the drain should back off after three attempts, even if the node is
+    reconciled every second.
     """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, FORBIDDEN, times=None)
@@ -116,8 +116,8 @@ async def test_retry_after_of_a_second_webhook_denial_is_honored(server: Simulat
 
 
 async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server: Simulation, api: Any) -> None:
-    """When `drain` is retrying a PDB-blocked eviction every 30 s, it should keep that schedule even if an extra attempt
-    gets `Retry-After: 10` because the PDB is "still being processed".
+    """When a PDB rejects an eviction with `Retry-After: 10` two seconds before the drain's next periodic retry is due,
+    `drain` should still retry in two seconds, not ten.
     """
     server.pod(*server.nodes(1))
     server.budget("web", 0)

@@ -23,8 +23,8 @@ CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
 def test_transitions_cover_every_state_and_event() -> None:
-    """When the pod state machine's transition table (`MOVES`) is inspected, it should handle every event, and have a
-    transition into every state and out of every state except GONE.
+    """When a drain tracks each pod's eviction with a state machine, the transition table should cover every event.
+    Every state should have a way in and, except for the final state, a way out.
     """
     assert set(MOVES) == set(Event)
     assert {follows for _, follows in MOVES.values()} == set(State)
@@ -52,8 +52,8 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
     server: Simulation, api: Any, arrives_at: int, app: str
 ) -> None:
-    """When a PDB blocks the eviction of a pod that tolerates the cordon, `drain` should fail instead of skipping that
-    pod. Such a pod may stay only if it was created to replace an evicted pod.
+    """When a PDB blocks the eviction of a pod that tolerates the cordon, `drain` should fail and report that pod as
+    blocked instead of skipping it.
     """
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
@@ -66,9 +66,9 @@ async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
 
 
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
-async def test_only_the_tolerating_replacement_stays(server: Simulation, api: Any, tolerations: Any) -> None:
-    """When one pod is evicted and two new replicas that tolerate the cordon appear on the node, `drain` should leave
-    the first there as the evicted pod's replacement, and evict the second.
+async def test_only_one_new_replica_may_stay_per_evicted_pod(server: Simulation, api: Any, tolerations: Any) -> None:
+    """When one pod is evicted and two new replicas land on the cordoned node, `drain` should evict only the second. To
+    avoid an endless eviction loop, it lets exactly one replacement stay per evicted pod.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
     server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
@@ -81,9 +81,11 @@ async def test_only_the_tolerating_replacement_stays(server: Simulation, api: An
 
 
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
-async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation, api: Any, owner: str) -> None:
-    """When an evicted pod tolerates the cordon and is recreated on the same node, repeated `Drainer.step` calls should
-    leave the new pod alone. After an uncordon, the next call should evict it.
+async def test_recreated_pod_stays_until_the_node_is_uncordoned_and_drained_again(
+    server: Simulation, api: Any, owner: str
+) -> None:
+    """When an evicted pod is recreated on the same cordoned node, the drain should leave the new pod alone to avoid an
+    eviction loop. If the node is uncordoned and drained again, that pod should be evicted.
     """
     server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
     async with InformerFactory(api) as factory:
@@ -99,8 +101,8 @@ async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation
 
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
-    """When a new pod that tolerates the cordon lands on a drained node while another node is still draining, `drain`
-    should evict it. An evicted pod's replacement should stay, because it could keep coming back.
+    """When an unrelated new pod, such as a debug pod, lands on an already drained node while another node is still
+    draining, `drain` should go back and evict that pod.
     """
     nodes = server.nodes(2)
     server.pod("n0", "db")
@@ -132,9 +134,8 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
-    """When only a PDB-blocked pod and a system-critical pod remain, `drain` should evict the critical pod, although
-    such pods normally go last. Waiting would deadlock here, because the PDB is deleted only after the critical pod is
-    gone.
+    """When an ordinary pod's PDB can never allow a disruption, `drain` should evict a system-critical pod without
+    waiting for that blocked pod, although critical pods normally go last.
     """
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
@@ -158,8 +159,8 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
 async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     server: Simulation, api: Any, options: Any, asked_at: int
 ) -> None:
-    """When a PDB keeps blocking an ordinary pod, `drain(timeout=100)` should evict a system-critical pod after 50 s.
-    Critical pods normally go last, but wait only for half the timeout, or ten minutes if there is none.
+    """When a PDB keeps blocking an ordinary pod, `drain` should stop saving system-critical pods for last and evict
+    them halfway through its timeout. With `timeout=None`, it should evict them after ten minutes.
     """
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
@@ -171,8 +172,8 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
 
 
 async def test_pod_to_be_evicted_last_stays_while_another_pod_is_blocked(server: Simulation, api: Any) -> None:
-    """When `drain(last="app=storage")` is told to evict storage pods last and a PDB keeps blocking an ordinary pod, it
-    should time out without evicting the storage pod. A pod that is merely system-critical should still be evicted.
+    """When the caller asks for one pod to be evicted last and a PDB keeps blocking another pod, `drain` should time out
+    rather than break that order.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -273,8 +274,8 @@ async def test_slow_termination_still_meets_the_timeout(
     limit: int,
     asked_at: int,
 ) -> None:
-    """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should still finish within its
-    timeout, even if the workload's pods overrun their grace period.
+    """When `drain` postpones evicting a workload's last ready pod to avoid downtime, it should still evict that pod
+    early enough to meet its timeout, leaving a margin for slow termination.
     """
     for name in server.nodes(2):
         server.pod(
@@ -288,9 +289,8 @@ async def test_slow_termination_still_meets_the_timeout(
 async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
-    """When the first of two replicas overruns its grace period by more than five seconds, `drain` should evict the
-    second sooner. It delays that eviction to avoid downtime, but must leave time for another slow termination before
-    its timeout.
+    """When `drain` is postponing the last replica's eviction to avoid downtime, it should shorten that wait if the
+    previous replica was slow to terminate. This leaves time for another slow termination before the timeout.
     """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
@@ -315,8 +315,8 @@ async def test_quick_replacement_keeps_one_pod_ready(
 
 
 async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulation, api: Any) -> None:
-    """When a workload also has a ready replica outside the draining nodes, or runs entirely on one node, `drain` should
-    evict the workload's pods at once. Otherwise it would keep one pod running until a replacement is ready.
+    """When a workload has a ready replica outside the draining nodes, or runs entirely on one node, `drain` should
+    evict its pods immediately, without waiting for replacements to become ready.
     """
     for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
         server.pod(node, app)
@@ -325,9 +325,8 @@ async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulat
 
 
 async def test_deployment_revisions_count_as_one_workload(server: Simulation, api: Any) -> None:
-    """When two draining nodes run pods from different ReplicaSets of one Deployment, `drain` should treat them as one
-    workload. After evicting one pod, it should report that the other is the Deployment's last ready pod and waits for a
-    replacement.
+    """When two draining nodes run pods from different ReplicaSets of one Deployment, `drain` should treat the pods as
+    replicas of one workload, and postpone the second eviction to avoid downtime.
     """
     reports: list[NodeProgress] = []
     for node in server.nodes(2):
@@ -378,9 +377,9 @@ async def test_brief_pdb_overlap_is_retried_quickly(
     assert server.evicted[0][0] == seconds + 0.5
 
 
-async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, api: Any) -> None:
-    """When an eviction is rejected first for overlapping PDBs and then by the one remaining PDB, the `Drainer` should
-    retry after 1 s and 30 s respectively. Here it has only the responses to go by, because RBAC forbids reading PDBs.
+async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Simulation, api: Any) -> None:
+    """When an eviction fails because two PDBs cover the pod, the drain should retry after 1 s. If one PDB is then
+    deleted and the other still blocks, the next retry should wait 30 s.
     """
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
@@ -441,9 +440,8 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a PDB blocks an eviction, `drain(dry_run=True)` should succeed only if the PDB's status shows that the block
-    is temporary. With `strict=True`, it should instead retry the dry-run eviction, and succeed only if that is accepted
-    within `timeout`.
+    """When a PDB blocks an eviction, a dry-run drain should by default predict success only if the PDB will allow the
+    eviction once all of its pods are healthy.
     """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
@@ -461,9 +459,8 @@ async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
 async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     server: Simulation, api: Any, grace_period: int | None, asked: int
 ) -> None:
-    """When a pod is already terminating, `drain` should evict it only if `grace_period` would lower the pod's
-    `deletionGracePeriodSeconds`. If the drain then times out, its error should explain that the kubelet ignores the
-    lowered value.
+    """When a pod is already terminating, `drain` should send an eviction for it only if the caller's `grace_period` is
+    shorter than the pod's `deletionGracePeriodSeconds`.
     """
     pod = server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None)
     server.delete(PODS, pod)
@@ -541,9 +538,11 @@ async def test_strict_drain_fails_if_anything_remains(
     assert f"n0: {text}" in str(await failing_drain(api, "n0", strict=True, **options))
 
 
-async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api: Any) -> None:
-    """When an evicted pod that tolerates the cordon is not recreated, and the only attached volume belongs to a
-    DaemonSet pod, `drain(strict=True)` should succeed.
+async def test_strict_drain_succeeds_if_only_a_daemonset_pod_and_its_volume_remain(
+    server: Simulation, api: Any
+) -> None:
+    """When `drain` is told to fail on leftover pods or volumes (`strict=True`), it should still succeed if only a
+    DaemonSet pod and that pod's volume remain on the node.
     """
     server.pod(*server.nodes(1), tolerations=TOLERATES)
     server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
@@ -551,9 +550,11 @@ async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api:
 
 
 @pytest.mark.parametrize("restart_at", [0, 2])
-async def test_unattached_claim_does_not_hide_a_detaching_volume(server: Simulation, api: Any, restart_at: int) -> None:
-    """When RBAC forbids reading PVCs, `drain` should still wait for an evicted pod's volume to detach. It must not
-    assume that this volume belongs to a remaining DaemonSet pod, whose NFS PVC needs no attachment.
+async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
+    server: Simulation, api: Any, restart_at: int
+) -> None:
+    """When a node runs a database pod and a DaemonSet pod that each have a PVC, `drain` should wait for the database's
+    volume to detach, even if RBAC forbids reading PVCs to see whose volume it is.
     """
     server.pod(*server.nodes(1), "db", detaches_after=5)
     server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
@@ -593,8 +594,8 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
 
 
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
-    """When `drain(timeout=100)` has evicted one of two replicas and cannot list pods to find a replacement, it should
-    keep the other replica running for half that timeout. A replacement may be starting unseen.
+    """When `drain` has evicted one of two replicas and cannot list pods to see whether a replacement is ready, it
+    should wait a limited time as a precaution, and then evict the other replica.
     """
     for name in server.nodes(2):
         server.pod(name)

@@ -47,8 +47,8 @@ async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
 
 
 async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> None:
-    """When an eviction is accepted but the pod keeps running, `drain` should repeat that eviction after 30 s. Meanwhile
-    it should evict a second pod under the same PDB, which still allows one disruption.
+    """When an eviction request succeeds but the pod never starts terminating, `drain` should repeat the request after
+    30 s, and carry on with the node's other pods in the meantime.
     """
     server.budget("web", 1)
     first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
@@ -123,8 +123,8 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 async def test_migrating_pod_is_tried_once_and_again_when_finished(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
-    """When PDBs forbid all disruptions but a webhook live-migrates pods on eviction requests, as in KubeVirt, a drain
-    should immediately request each pod's eviction. It should repeat the request once the pod has completed.
+    """When a webhook responds to evictions by live-migrating PDB-blocked pods, as in KubeVirt, a drain should request
+    each eviction twice: immediately to start the migration, and afterwards to remove the completed pod.
     """
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
@@ -136,7 +136,9 @@ async def test_migrating_pod_is_tried_once_and_again_when_finished(
 
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
-async def test_status_updates_do_not_postpone_probes(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
+async def test_pdb_status_updates_do_not_postpone_eviction_retries(
+    server: Simulation, api: Any, way: Any, homes: list[str]
+) -> None:
     """When a PDB's status changes every 20 s but keeps blocking, a drain should still try one eviction every 30 s,
     rotating through the PDB's pods.
     """
@@ -157,9 +159,8 @@ async def test_status_updates_do_not_postpone_probes(server: Simulation, api: An
 async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When a PDB comes from the test helper `budget(allowed=0)`, a drain should treat the block as temporary and wait.
-    If all of the PDB's `expectedPods` are already healthy, waiting cannot help, so the drain should try each eviction
-    once in case a webhook reacts.
+    """When a test builds a blocking PDB with the helper `budget(allowed=0)`, the PDB should by default look as if one
+    replica is not ready yet, so that a drain waits instead of trying evictions immediately.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
@@ -217,9 +218,8 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
 
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
-    """When PDBs block three pods for different reasons, `drain` should report each pod's own reason. One pod's PDB can
-    never allow a disruption, one pod waits for a replica to become ready, and one waits behind an earlier node that
-    needs the same PDB.
+    """When PDBs block three pods for different reasons, `drain` should report the specific reason for each pod, such as
+    "allows no disruption until another of its pods is ready".
     """
     nodes = server.nodes(2)
     server.budget("db", 0)
@@ -246,7 +246,9 @@ async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: 
         ({}, {"last": "app=storage"}),
     ],
 )
-async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
+async def test_critical_or_user_selected_pod_is_evicted_after_the_others(
+    server: Simulation, api: Any, spec: Any, options: Any
+) -> None:
     """When a pod is system-critical or matches the label selector passed as `drain(last=...)`, it should be evicted
     only after the node's other pods are gone. Until then, progress reports should say that the pod "goes last".
     """
@@ -257,9 +259,9 @@ async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: 
     assert reports[0].blocked[f"default/{storage}"] == "goes last, when the other pods are gone"
 
 
-async def test_undecodable_pod_fails_the_drain_before_storage_is_evicted(server: Simulation, api: Any) -> None:
-    """When `drain` is told to evict a storage pod last and another pod cannot be decoded, it should fail at once
-    without evicting anything. The undecodable pod may still need the storage pod.
+async def test_malformed_pod_fails_an_ordered_drain_before_any_eviction(server: Simulation, api: Any) -> None:
+    """When the caller asks for one pod to be evicted last and the node's other pod is too malformed to parse, `drain`
+    should fail immediately without evicting either pod.
     """
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
@@ -305,7 +307,7 @@ async def test_drain_waits_only_for_volumes_of_evicted_pods(
 @pytest.mark.parametrize(
     ("options", "seconds"), [({}, 120.5), ({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": None}, 7)]
 )
-async def test_volume_timeout_succeeds_with_a_warning(
+async def test_drain_succeeds_with_a_warning_if_a_volume_stays_attached(
     server: Simulation, api: Any, options: Any, seconds: float, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a volume is still attached after `volume_timeout` or `timeout`, `drain` should succeed anyway, and name the
@@ -394,7 +396,7 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
     assert (server.attached, sum("fieldSelector" not in one.query for one in server.lists(ATTACHMENTS))) == ({}, 1)
 
 
-async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api: Any) -> None:
+async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Simulation, api: Any) -> None:
     """When a node's pods are gone but a volume stays attached, the `Drainer` should wait the full `volume_timeout`,
     even past the deadline for evicting pods. It should then report the node as drained, because an attached volume only
     causes a warning by default.
@@ -438,9 +440,8 @@ async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: A
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When three evictions on each of two nodes fail and no single cached PDB is responsible, the
-    `eviction_blocked_keys` gauge should be 2, one per node. If a webhook denies them, the gauge should be 6, because
-    each pod waits for the webhook separately.
+    """When evictions fail on two nodes, for example with 500s, the Prometheus gauge for blocked evictions should count
+    each node once. If a webhook denies the evictions, the gauge should count each pod instead.
     """
     for node in server.nodes(2):
         for app in "abc":

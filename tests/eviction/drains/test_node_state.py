@@ -47,9 +47,9 @@ def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applie
     assert bool(state.pending()) is is_applied
 
 
-def test_abandoned_drain_does_not_mistake_a_deleted_pod_for_a_new_one() -> None:
-    """When a node's drain is abandoned and a second drain finds that one of the original pods is gone, the first drain
-    should not regard that pod as newly scheduled. Both drains share one record of when pods arrived.
+def test_pod_arrival_lookup_still_works_after_another_drain_sees_it_deleted() -> None:
+    """When two drains of one node share a record of pod arrival times and one drain sees a pre-existing pod disappear,
+    the other drain's lookup should still report that pod as pre-existing.
     """
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)

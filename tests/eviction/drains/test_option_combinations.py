@@ -17,12 +17,11 @@ from .simulation import PODS
     ("strict", "deadline_seconds", "volume_timeout", "timed_out"),
     [(True, 20, 120, True), (True, 120, 20, False), (False, 20, 120, False)],
 )
-async def test_strict_step_times_out_while_waiting_for_volumes(
+async def test_volume_that_stays_attached_fails_the_drain_only_in_strict_mode(
     server, api, strict, deadline_seconds, volume_timeout, timed_out
 ):
-    """When a volume stays attached to a node, a `Drainer` should report a failure only with `strict=True`, which
-    requires volumes to detach. That failure should be marked `timed_out` only if the caller's deadline expires before
-    `volume_timeout`.
+    """When a volume stays attached to a node, the drain should fail only with `strict=True`. The failure should be
+    marked `timed_out` if the drain's overall deadline ended the wait.
     """
     server.pod(*server.nodes(1), detaches_after=500)
     deadline = in_seconds(deadline_seconds)
@@ -33,9 +32,9 @@ async def test_strict_step_times_out_while_waiting_for_volumes(
     assert (progress.failed, progress.timed_out) == (strict, timed_out)
 
 
-async def test_keep_one_ready_forgets_finished_pods_that_others_deleted(server, api):
-    """When another client deletes a pod that then reaches Succeeded, the `Drainer` should not keep that pod in memory
-    forever. With `keep_one_ready=True`, it remembers departed pods for a while in order to wait for their replacements.
+async def test_pod_deleted_by_another_client_does_not_leak_memory(server, api):
+    """When another client deletes a pod and the pod exits successfully during its grace period, the drain should
+    eventually drop its record of that pod instead of leaking memory.
     """
     pod = server.pod(*server.nodes(1), "deleted-by-another-client", stops_after=3)
     server.delete(PODS, pod)

@@ -28,8 +28,8 @@ async def test_critical_pod_does_not_wait_for_a_webhook(server: Simulation, api:
 
 
 async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulation, api: Any) -> None:
-    """When an ordinary pod's evictions keep getting 500s, `drain` should postpone a system-critical pod, which normally
-    goes last, by only about five seconds.
+    """When an ordinary pod's evictions keep getting 500s, `drain` should stop waiting for that pod after about five
+    seconds and evict the node's system-critical pod, which normally goes last.
     """
     failing, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
     server.faults.add(match("create", name=failing), INTERNAL_ERROR, times=None)
@@ -69,9 +69,8 @@ def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
 
 
 async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
-    """When a blocking PDB's `expectedPods` drops briefly while a replica is recreated, `drain` should treat the block
-    as temporary. It should therefore keep its usual order, and evict a system-critical pod only after the blocked pod
-    is gone.
+    """When a node runs a database pod and a system-critical pod, `drain` should evict the critical pod last, even if
+    the database's PDB briefly looks permanently blocked while a replica is recreated.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 2, expectedPods=3)
@@ -83,8 +82,8 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
 
 
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
-    """When a PDB's `expectedPods` drops to its `minAvailable` and stays there for five seconds, `drain` should report
-    the PDB as permanently blocking. It should then evict a system-critical pod that it was saving for last.
+    """When a replica disappears and is not recreated, so that its PDB's `expectedPods` stays equal to `minAvailable`,
+    `drain` should report that the PDB blocks evictions permanently.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 4, currentHealthy=1)

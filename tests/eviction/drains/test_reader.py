@@ -47,8 +47,8 @@ async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> Non
 
 
 async def test_empty_node_is_done_if_the_deadline_interrupts_a_poll(server: Simulation, api: Any) -> None:
-    """When a node has no pods left and the deadline expires during a GET that checks on its volumes, `Drainer.step`
-    should report the node as drained.
+    """When all pods are gone and a drain's deadline expires while it is checking for attached volumes, the drain should
+    still report success. By default, waiting for volumes to detach is only best effort.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:

@@ -31,11 +31,11 @@ async def test_last_ready_pod_waits_for_a_starting_replacement(
 
 
 @pytest.mark.parametrize(("successor", "timeout_seconds", "seconds"), [(False, 7, 0), (False, 66, 31), (True, 84, 39)])
-async def test_wait_leaves_time_for_the_remaining_grace_periods(
+async def test_last_replica_is_evicted_early_enough_to_meet_the_timeout(
     server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
 ) -> None:
-    """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should end the delay early enough
-    to meet its timeout. It should allow for the remaining pods' grace periods, with five seconds to spare.
+    """When `drain` postpones evicting a workload's last ready pod to avoid downtime, it should stop waiting early
+    enough for every pod on that node to use its full grace period before the timeout.
     """
     nodes = server.nodes(2)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes)
@@ -46,9 +46,8 @@ async def test_wait_leaves_time_for_the_remaining_grace_periods(
 
 
 async def test_replacements_are_listed_by_shared_labels(server: Simulation, api: Any) -> None:
-    """When `drain` lists pods to check whether evicted replicas have been replaced, it should select by their shared
-    labels, such as `app=web`. It should ignore per-pod labels, revision hashes, and any replica whose labels a webhook
-    has removed.
+    """When `drain` lists pods to check whether evicted replicas have been replaced, it should select by the labels that
+    the replicas share, such as `app=web`, leaving out per-pod labels and revision hashes.
     """
     nodes = server.nodes(3)
     server.pod("n0", webhook="takes over")
@@ -72,9 +71,9 @@ async def test_unready_last_replica_is_evicted_immediately(server: Simulation, a
     assert evicted_at(server, last) == 0
 
 
-async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> None:
-    """When a `Drainer` keeps a workload's last ready pod running until a replacement appears, it should wait 0.1 s
-    longer for every pod just evicted. Controllers need more time when they have many pods to replace.
+async def test_last_ready_pod_waits_longer_after_many_evictions(server: Simulation, api: Any) -> None:
+    """When a drain has just evicted many pods, it should give the busy controllers extra time to create replacements
+    before it evicts a workload's last ready pod.
     """
     nodes = server.nodes(2)
     for _ in range(20):
@@ -88,10 +87,9 @@ async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> N
     assert evicted_at(server, last) == pytest.approx(21 * 0.1 + 2)
 
 
-async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) -> None:
-    """When `drain` is giving a replacement one minute to become ready before evicting a workload's last ready pod, any
-    other eviction should restart that minute. The minute counts from when controllers should have replaced all evicted
-    pods.
+async def test_unrelated_eviction_restarts_the_wait_for_a_replacement(server: Simulation, api: Any) -> None:
+    """When `drain` evicts an unrelated pod while waiting for a replacement pod to become ready, it should restart that
+    one-minute wait. Meanwhile, the workload's last ready pod keeps running.
     """
     nodes = server.nodes(3)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])
@@ -103,8 +101,8 @@ async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) 
 
 
 async def test_ignored_eviction_delays_the_last_replica(server: Simulation, api: Any) -> None:
-    """When the eviction of one of two replicas is accepted but the pod keeps running, `drain` should wait about one
-    default grace period before it evicts the other replica.
+    """When one of two replicas keeps running after its eviction was accepted, `drain` should wait about one grace
+    period before evicting the other. Otherwise both could go down at once.
     """
     nodes = server.nodes(2)
     server.pod("n0", webhook="swallows")

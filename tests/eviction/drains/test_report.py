@@ -18,8 +18,10 @@ async def test_report_names_finalizers(server: Simulation, api: Any) -> None:
     assert "(terminating, with finalizers a.test/x b.test/y)" in str(await failing_drain(api, "n0", timeout=3))
 
 
-async def test_a_step_after_the_deadline_reports_untried_pods(server: Simulation, api: Any) -> None:
-    """When the first `Drainer.step` call comes after the deadline, it should report the node's pod as "not tried yet"."""
+async def test_drain_started_after_its_deadline_reports_pods_as_not_tried(server: Simulation, api: Any) -> None:
+    """When a node's drain is started with a deadline that has already passed, it should report the pods on that node as
+    "not tried yet".
+    """
     server.pod(*server.nodes(1))
     async with drainer_of(api) as drainer:
         assert (await drainer.step("n0", deadline=in_seconds(0))).blocked == {"default/web-0": "not tried yet"}

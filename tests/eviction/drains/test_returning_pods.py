@@ -20,12 +20,11 @@ from .test_commands import failing_drain
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
     ids=["accepted, and the pod is still running", "denied, and the pod is orphaned", "denied without any effect"],
 )
-async def test_new_replica_stays_only_if_an_earlier_eviction_took_effect(
+async def test_new_replica_stays_only_if_the_drain_may_have_caused_it(
     server: Simulation, api: Any, webhook: str, stays: bool
 ) -> None:
-    """When a new replica that tolerates the cordon appears on a draining node, `drain` should spare it only if the old
-    replica's eviction took effect. Either the eviction was accepted, or a webhook reacted by removing the old pod's
-    owner reference.
+    """When a new replica that tolerates the cordon appears on a draining node, `drain` should leave it there only if
+    the drain's own eviction request may have caused it. Evicting such replacements would loop forever.
     """
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
@@ -41,9 +40,9 @@ async def test_replacement_pod_is_not_evicted_even_if_watch_events_are_lost(serv
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == ("default/web-1",)
 
 
-async def test_replacement_arriving_before_the_response_stays(server: Simulation, api: Any) -> None:
-    """When a pod's replacement lands on another draining node before the pod's eviction request has returned, `drain`
-    should leave the replacement there. The replacement tolerates the cordon, so evicting it could repeat forever.
+async def test_slow_eviction_response_does_not_get_the_replacement_evicted(server: Simulation, api: Any) -> None:
+    """When an evicted pod's replacement tolerates the cordon and lands on another draining node, `drain` should leave
+    it there to avoid an eviction loop. This holds even if the eviction request has not returned yet.
     """
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
@@ -58,10 +57,9 @@ async def test_replacement_arriving_before_the_response_stays(server: Simulation
     assert (await drain(api, nodes, keep_one_ready=False)).nodes["n1"].left == ("default/web-2",)
 
 
-async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, api: Any) -> None:
-    """When someone else deletes a PDB-blocked pod and it is recreated on the cordoned node, `drain` should report the
-    new pod as blocked instead of skipping it. A drain skips only replacements caused by its own evictions, to avoid an
-    endless loop.
+async def test_pod_recreated_after_a_manual_delete_still_blocks_the_drain(server: Simulation, api: Any) -> None:
+    """When a PDB blocks a pod's eviction, and someone deletes that pod and it is recreated on the same node, `drain`
+    should fail and report the new pod as blocked.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
@@ -71,8 +69,8 @@ async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, 
 
 
 async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: Any) -> None:
-    """When a `web` pod is evicted and a `debug` pod that tolerates the cordon then appears on the node, `drain` should
-    evict it too, instead of leaving it as the `web` pod's replacement.
+    """When `drain` has evicted a pod and an unrelated pod that tolerates the cordon then lands on the node, `drain`
+    should evict the new pod too.
     """
     server.pod(*server.nodes(1), stops_after=5, tolerations=TOLERATES)
     server.later(1, lambda: server.pod("n0", "debug", tolerations=TOLERATES))

@@ -52,8 +52,8 @@ async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulati
 async def test_failed_strict_drain_is_requeued_until_its_deadline(
     server: Simulation, api: Any, seconds: int, requeue: Requeue
 ) -> None:
-    """When an evicted pod is recreated on the same node, a `Drainer` with `strict=True` should report the drain as
-    failed. It should request a requeue to check again, unless the deadline set by the caller has passed.
+    """When a drain must leave no pod behind (`strict=True`) and an evicted pod is recreated on the node, the drain
+    should report failure. Until its deadline it should also requeue, because the pod may still go away.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     async with drainer_of(api, strict=True) as drainer:
@@ -82,7 +82,9 @@ async def test_node_replaced_before_its_turn_is_left_alone(server: Simulation, a
 
 
 async def test_node_replaced_between_cordon_attempts_is_left_alone(server: Simulation, api: Any) -> None:
-    """When a node is recreated before its cordon is retried, it should be neither cordoned nor drained."""
+    """When a cordon request fails and the node is recreated under the same name before the retry, `drain` should fail
+    without cordoning or draining the new node.
+    """
     server.faults.add(match("patch", NODES), INTERNAL_ERROR)
     server.later(0.5, replace_node, server, "n0")
     assert "n0: the node was replaced" in str(await failing_drain(api, server.nodes(1)))
@@ -105,8 +107,8 @@ async def test_node_replaced_after_its_drain_is_left_alone(server: Simulation, a
 async def test_on_cordon_error_stops_the_drain(
     server: Simulation, api: Any, kind: type[Exception], uncordoned_later: bool
 ) -> None:
-    """When `on_cordon` raises TimeoutError or ApiError, `drain` should propagate the exception without cordoning the
-    node, instead of retrying as for a failed request.
+    """When the user's `on_cordon` callback raises just before a node is cordoned, `drain` should propagate the
+    exception and leave the node uncordoned. Even a TimeoutError or ApiError is not retried.
     """
     server.pod(*server.nodes(1), stops_after=5)
     if uncordoned_later:
@@ -121,9 +123,9 @@ async def test_on_cordon_error_stops_the_drain(
     assert not server.cordoned("n0")
 
 
-async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any) -> None:
-    """When a new pod lands on an already drained node, `drain(strict=True)` should find and evict it before returning,
-    even if two GETs of that node fail.
+async def test_strict_drain_evicts_a_late_pod_despite_failed_requests(server: Simulation, api: Any) -> None:
+    """When a drain must leave no pod behind (`strict=True`) and a pod lands on an already drained node, the drain
+    should evict it, even if two GETs of that node fail.
     """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
@@ -134,11 +136,11 @@ async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any
 
 
 @pytest.mark.parametrize(("limit", "seconds"), [(None, 12), (7, 7)])
-async def test_strict_drain_fails_without_the_final_check(
+async def test_strict_drain_fails_if_it_cannot_confirm_that_a_node_is_empty(
     server: Simulation, api: Any, limit: int | None, seconds: int
 ) -> None:
-    """When `drain(strict=True)` cannot recheck a drained node for new pods because every GET fails, it should fail that
-    node as "not safe to switch off", without exceeding the timeout.
+    """When a drain must leave no pod behind (`strict=True`) but API errors prevent it from confirming that a node is
+    still empty, it should fail with "not safe to switch off".
     """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)

@@ -35,9 +35,9 @@ async def test_delayed_last_replica_does_not_hold_up_other_pods_of_its_pdb(serve
     assert evicted_at(server, canary) == 2
 
 
-async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation, api: Any) -> None:
-    """When two nodes share a PDB and the first node's evictions keep failing, `drain` should give the allowed
-    disruption to the second node after five seconds.
+async def test_drain_tries_the_next_pod_of_a_pdb_after_five_seconds_of_errors(server: Simulation, api: Any) -> None:
+    """When a PDB allows only one of two pods on different nodes to be evicted, and evicting the first keeps returning
+    500, `drain` should evict the second after five seconds.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -48,9 +48,9 @@ async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation
 
 
 @pytest.mark.parametrize("outage_seconds", [6, 9, 17])
-async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api: Any, outage_seconds: int) -> None:
-    """When two nodes share a PDB that allows one disruption and all evictions fail for more than five seconds, `drain`
-    should still give that disruption to the first node afterwards.
+async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api: Any, outage_seconds: int) -> None:
+    """When the eviction API recovers from an outage and a PDB allows only one disruption, `drain` should evict the pod
+    on the node that the caller listed first.
     """
     nodes = server.nodes(2)
     server.budget("web", 1, replaced_after=None)
@@ -61,9 +61,9 @@ async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api
     assert [name for _, _, name in server.evicted] == [first]
 
 
-async def test_failed_migration_trigger_is_retried_quickly(server: Simulation, api: Any) -> None:
-    """When a pod's first eviction gets a 500, `drain` should retry after 1 s, even though a PDB forbids all
-    disruptions. A webhook such as KubeVirt's may need to see the request to start migrating the pod.
+async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server: Simulation, api: Any) -> None:
+    """When a pod's first eviction gets a 500, `drain` should retry after 1 s, even if its PDB allows no disruptions.
+    With KubeVirt, for example, the eviction request itself starts a live migration.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
@@ -98,9 +98,8 @@ async def test_remaining_pods_are_evicted_once_a_periodic_attempt_succeeds(serve
 
 
 async def test_irrelevant_pdb_status_change_requests_no_reconcile(server: Simulation, api: Any) -> None:
-    """When a PDB's `currentHealthy` rises but the PDB still blocks a node's pod, the `Drainer` should not request a
-    reconcile of that node. It should request a reconcile once the status shows that the PDB can never allow a
-    disruption.
+    """When a PDB blocks a node's drain and its `currentHealthy` rises without allowing a disruption, the drain should
+    not trigger a reconcile of that node.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=5, expected=9))
     server.patch(BUDGETS, "web", {"status": {"currentHealthy": 3}})
@@ -152,9 +151,9 @@ async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, s
     assert str(await failing_drain(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
 
 
-async def test_one_error_does_not_block_the_next_node(server: Simulation, api: Any) -> None:
-    """When one pod's evictions always get a 500, `drain` should move on within seconds to the next node's pod under the
-    same PDB. A single 500 for that second pod should not prevent its eviction.
+async def test_pod_that_always_fails_does_not_starve_the_retry_of_another(server: Simulation, api: Any) -> None:
+    """When two pods share a PDB and evicting the first always returns 500, `drain` should still evict the second within
+    seconds, even if that takes a retry.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -166,11 +165,11 @@ async def test_one_error_does_not_block_the_next_node(server: Simulation, api: A
 
 
 @pytest.mark.parametrize(("opens_at", "woken_at"), [(10, 12), (40, 40)], ids=["after a wake", "after its requeue"])
-async def test_overdue_node_yields_after_two_seconds(
+async def test_node_that_is_no_longer_reconciled_does_not_hold_up_another(
     server: Simulation, api: Any, opens_at: int, woken_at: int
 ) -> None:
-    """When two nodes wait for one PDB and the operator stops reconciling the first, the `Drainer` should evict the
-    second node's pod instead. The first node keeps its priority until its requested reconcile is two seconds overdue.
+    """When one PDB blocks the drains of two nodes and the operator stops reconciling the first, the second node's pod
+    should be evicted within about two seconds of the PDB allowing a disruption.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     _, second = map(server.pod, server.nodes(2))
@@ -183,7 +182,7 @@ async def test_overdue_node_yields_after_two_seconds(
     assert evicted_at(server, second) == woken_at
 
 
-async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, api: Any) -> None:
+async def test_drain_abandoned_during_an_eviction_leaks_no_rate_limiter_entry(server: Simulation, api: Any) -> None:
     """When `Drainer.forget` abandons a node's drain while an eviction is in flight, no entry should be left in the
     drainer's rate limiter (`EvictionThrottle`).
     """
@@ -221,10 +220,11 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
     assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
 
 
-async def test_second_node_uses_a_pdb_once_the_first_has_no_pod_under_it(server: Simulation, api: Any) -> None:
-    """When the first of two nodes is slow to GET, `drain` should delay evicting the second node's PDB-protected pod
-    only until it knows that the first does not need that PDB. Earlier nodes have priority for a PDB's allowed
-    disruptions.
+async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_first(
+    server: Simulation, api: Any
+) -> None:
+    """When `drain` is given two nodes, it should evict the second node's PDB-protected pod as soon as it has seen that
+    the first node has no pod competing for that PDB.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -235,7 +235,7 @@ async def test_second_node_uses_a_pdb_once_the_first_has_no_pod_under_it(server:
     assert evicted_at(server, later) == 3
 
 
-async def test_uncounted_disruption_is_reused_after_two_seconds(server: Simulation, api: Any) -> None:
+async def test_next_pod_is_evicted_if_the_pdb_still_allows_it_after_two_seconds(server: Simulation, api: Any) -> None:
     """When a PDB still shows `disruptionsAllowed: 1` two seconds after an accepted eviction, `drain` should trust that
     status and evict another of the PDB's pods.
     """

@@ -15,8 +15,8 @@ from .simulation import TOLERATES, Simulation
 
 @pytest.mark.parametrize("deleted", [True, False], ids=["the claim is deleted", "a proxy has lost its route"])
 async def test_only_the_api_servers_404_means_a_deleted_claim(server: Simulation, api: Any, deleted: bool) -> None:
-    """When the GET of a DaemonSet pod's PVC returns 404, `drain` should treat the PVC as deleted only if the response
-    comes from the API server, and not from a proxy.
+    """When `drain` reads a PVC to work out which volumes must detach and gets a 404, it should treat the PVC as deleted
+    only if the API server sent that response, not a proxy.
     """
     pod = server.pod(*server.nodes(1), "agent", owner="DaemonSet", detaches_after=1)
     if deleted:

@@ -64,9 +64,9 @@ async def test_pdb_list_is_suspended_after_403s_but_retried_after_401s(
     assert (sorted(set(times_of(server, match("list", BUDGETS)))), len(logged(caplog))) == (attempts, warnings)
 
 
-async def test_no_polls_for_rejected_pods(server: Simulation, api: Any) -> None:
-    """When RBAC forbids watching pods and a PDB blocks all of a node's pods, `Drainer.step` should requeue after 30 s
-    instead of polling every second.
+async def test_pods_are_not_polled_while_a_pdb_blocks_their_eviction(server: Simulation, api: Any) -> None:
+    """When RBAC forbids watching pods and a PDB blocks every eviction on a node, the drain should requeue after 30 s
+    instead of polling the pods every second.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     server.pod(*server.nodes(1))
@@ -128,11 +128,11 @@ async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, ap
 
 
 @pytest.mark.parametrize("drainer_first", [False, True])
-async def test_drainer_coexists_with_informers_of_the_same_objects(
+async def test_closing_a_drainer_keeps_the_operators_own_informers(
     server: Simulation, api: Any, drainer_first: bool
 ) -> None:
-    """When an operator asks the shared factory for pod and node informers with the same field selectors that a
-    `Drainer` uses, those informers should keep working after the `Drainer` is closed.
+    """When an operator and its node drainer watch the same pods and nodes through one shared informer factory, closing
+    the drainer should leave the operator's informers in place and readable.
     """
     server.pod(*server.nodes(1), stops_after=None)
     async with InformerFactory(api) as factory:
