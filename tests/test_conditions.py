@@ -182,9 +182,9 @@ def test_observed_generation_of_the_condition_takes_precedence(of_status, of_con
     ],
     ids=lambda value: repr(value)[:20],
 )
-def test_string_generation_counts_unless_it_is_a_hash(observed, expected) -> None:
-    """When `observedGeneration` is a string, `has_condition` should compare a number such as "9" with
-    `metadata.generation`, but ignore a hash such as "5d8f7c9b4".
+def test_older_observed_generation_string_makes_a_condition_stale(observed, expected) -> None:
+    """When `metadata.generation` is 10 and `observedGeneration` is the string "9", `has_condition` should return False,
+    because the status is stale. A hash such as "5d8f7c9b4" in `observedGeneration` should be ignored.
     """
     of_status = {"observedGeneration": observed, "conditions": [condition("Ready")]}
     of_condition = {"conditions": [condition("Ready", observedGeneration=observed)]}
@@ -218,8 +218,8 @@ def test_missing_object_does_not_meet_a_condition(met) -> None:
 
 
 def test_wrong_kind_or_argument_raises() -> None:
-    """When a predicate is misused, as in `pod_ready(deployment)` or `has_condition("Ready=False")`, it should raise
-    instead of returning False.
+    """When a predicate is given an unsuitable argument, such as a Deployment passed to `pod_ready`, it should raise
+    TypeError or ValueError instead of returning False.
     """
     with pytest.raises(TypeError, match="for a Pod, not a 'Deployment'"):
         pod_ready(deployment())

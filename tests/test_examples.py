@@ -44,7 +44,7 @@ def examples(program: Path, *arguments: str) -> str:
 
 
 @pytest.mark.long
-def test_other_modules_do_not_change_examples(tmp_path: Path) -> None:
+def test_unrelated_imports_do_not_change_hypothesis_inputs(tmp_path: Path) -> None:
     """When an unrelated module is imported, this suite's property tests should get the same inputs as before. By
     default Hypothesis draws inputs from constants in imported modules, so conftest.py turns that off.
     """

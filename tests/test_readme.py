@@ -75,5 +75,5 @@ def test_commands_are_single_lines_and_match_ci() -> None:
 
 @pytest.mark.parametrize("link", re.findall(r"\]\(([^)]+)\)", README))
 def test_links_point_to_existing_files(link: str) -> None:
-    """When the README links to a file, it should be there."""
+    """When the README links to a file, that file should exist in the repository."""
     assert (ROOT / link.partition("#")[0]).exists()

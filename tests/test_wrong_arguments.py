@@ -92,8 +92,8 @@ async def test_error_names_the_argument_of_the_wrong_type(target):
     ],
 )
 def test_common_mistake_is_reported_with_its_fix(call, message):
-    """When a call has a plausible but wrong argument, such as a timedelta instead of seconds, it should raise a
-    TypeError that says what to pass instead.
+    """When a constructor such as `InformerOptions` gets a plausible but wrong argument, like a timedelta instead of
+    seconds, it should raise a TypeError that says what to pass instead.
     """
     with pytest.raises(TypeError, match=message):
         call()
@@ -146,8 +146,8 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
     ],
 )
 async def test_decode_failure_is_reported_with_the_original_error_text(parse, reason):
-    """When a user's `decode` callback fails on an object, for example by calling `Duration.parse(None)`, the object
-    should be reported as invalid with the original error text and no added advice about argument types.
+    """When a user's `decode` callback raises an exception for an object, for example by calling `Duration.parse(None)`,
+    the object should be reported as invalid with the exception's original message.
     """
     source = testing.FakeListerWatcher(PODS)
     source.create("a")
@@ -212,8 +212,8 @@ def test_disabled_throttle_accepts_an_unhashable_key():
 
 
 async def test_factory_checks_its_options_on_first_use():
-    """When `InformerFactory` is given a dict as `options`, it should start normally, and raise a TypeError that names
-    `options` only when an informer is created.
+    """When `InformerFactory` is wrongly given a dict instead of an `InformerOptions`, it should start normally.
+    Creating the first informer should then raise a TypeError that explains the mistake.
     """
     async with (
         testing.FakeApiServer([PODS]) as server,
@@ -232,15 +232,15 @@ def test_informer_accepts_a_stub_in_place_of_informer_options():
 
 
 async def test_listing_invalid_objects_does_not_type_check_the_namespace():
-    """When a caller asks a cluster-wide informer for its invalid objects with `lister.withheld(namespace=["shop"])`,
-    the call should not raise merely because the namespace is a list instead of a string.
+    """When a caller asks an empty, cluster-wide informer for its invalid objects and passes `namespace=["shop"]`
+    instead of a string, the call should return an empty list, because that argument is not type-checked.
     """
     async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
         await pods.wait_for_sync()
         assert pods.lister.withheld(namespace=["shop"]) == []
 
 
-async def test_delete_leaves_a_serializable_uid_to_the_server():
+async def test_delete_does_not_reject_a_non_string_uid_on_the_client_side():
     """When `context.delete` is given a `uid` that is JSON-serializable but not a string, it should not reject the value
     on the client side.
     """
@@ -248,8 +248,8 @@ async def test_delete_leaves_a_serializable_uid_to_the_server():
 
 
 async def test_dict_as_a_finalizer_name_raises_value_error():
-    """When `controller.finalizer` is given a dict as the name, it should raise ValueError, as it does for any name
-    without a domain prefix.
+    """When a user registers a finalizer on a controller and passes a dict instead of a string as the finalizer's name,
+    the call should raise ValueError.
     """
     assert isinstance(await error_of("controller.finalizer", {"name": {}}), ValueError)
 
@@ -273,9 +273,9 @@ async def test_max_backlog_accepts_a_number_like_object():
     assert [pod.metadata.name for pod in added] == ["a"]
 
 
-def test_scrape_names_a_wrong_throttle():
-    """When `EvictionMetrics` was created with `throttle=None`, a Prometheus scrape should fail with an error that names
-    that argument.
+def test_scraping_eviction_metrics_raises_type_error_if_throttle_is_none():
+    """When `EvictionMetrics` is given None instead of the eviction rate limiter that it reports on, a Prometheus scrape
+    should raise a TypeError saying that `throttle` must be an `EvictionThrottle`.
     """
     registry = CollectorRegistry()
     eviction.EvictionMetrics(registry, throttle=None)
@@ -283,7 +283,9 @@ def test_scrape_names_a_wrong_throttle():
         list(registry.collect())
 
 
-async def test_fake_deployment_names_a_wrong_server():
-    """When `FakeDeployment` was given None as its server, `start` should raise an error that names that argument."""
+async def test_fake_deployment_start_raises_type_error_if_server_is_none():
+    """When `FakeDeployment`, a helper that runs an operator in tests, is given None instead of a fake API server,
+    `start` should raise a TypeError saying that `server` must be a `FakeApiServer`.
+    """
     with pytest.raises(TypeError, match="server must be a FakeApiServer"):
         await testing.FakeDeployment(None).start(print, [])

@@ -139,7 +139,7 @@ def test_server_frames_a_list_like_a_real_api_server(wire: Wire):
     assert list(json.loads(texts[0])) == ["apiVersion", "items", "kind", "metadata"]
 
 
-def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
+def test_watch_events_do_not_share_an_http_chunk_or_tls_record(server: runs.Server, wire: Wire):
     """When the benchmark server sends watch events, each event should be one HTTP chunk that shares no TLS record with
     another event.
     """
@@ -171,9 +171,9 @@ def test_microbenchmarks_print_a_number_for_each_operation(
 
 
 @pytest.mark.long
-def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypatch: pytest.MonkeyPatch):
-    """When a benchmark case cannot run, for example because client-go is missing, `runs.compare` should record the
-    reason and still measure the other cases.
+def test_failing_benchmark_case_does_not_stop_the_others(server: runs.Server, monkeypatch: pytest.MonkeyPatch):
+    """When one benchmark case cannot run, for example because client-go is missing, the benchmark runner should record
+    the reason and still measure the other cases.
     """
     monkeypatch.setattr(peers, "find", lambda: None)
     monkeypatch.delenv(runs.PEER, raising=False)
@@ -210,9 +210,9 @@ def test_client_go_output_is_parsed_per_object_and_event():
     assert figures["events"] == {"cpu_us": 199.2, "seconds": 1.175}
 
 
-def test_latency_is_computed_per_resource_version():
-    """When `runs.delays` is given the times at which each resourceVersion was written and handled, it should return the
-    median and 99th percentile of the differences.
+def test_latency_is_reported_as_median_and_99th_percentile():
+    """When a benchmark has recorded the times at which each update was written and handled, it should report the median
+    and 99th percentile of the latency.
     """
     written = {f"{number}": number / 100 for number in range(200)}
     handled = {f"{number}": number / 100 + number / 1e3 for number in range(101)}
@@ -284,9 +284,9 @@ def test_report_lists_every_benchmark_including_skipped_ones():
     assert {line.count("|") for line in lines if line.startswith("|")} == {7, 8}
 
 
-def test_a_missing_figure_is_marked():
-    """When client-go is missing or reports no latency, the benchmark table should show "not measured" in those cells
-    without shifting the other columns.
+def test_missing_result_is_shown_as_not_measured():
+    """When a benchmark case has no latency result, the results table should show "not measured" in its place, so that
+    the columns stay aligned.
     """
     rows = [result(row.name) for row in PAIRS]
     rows[1] = {"row": PAIRS[1].name, "left_out": "not here"}

@@ -147,8 +147,8 @@ def test_waiting_method_raises_when_the_factory_is_stopped(factory, call, hold, 
 
 
 def test_remove_namespace_succeeds_or_says_that_the_factory_was_stopped(factory, call, hold):
-    """When the factory is stopped during `remove_namespace`, the call should either succeed or raise an error that says
-    that the factory was stopped.
+    """When one thread tells an informer to stop watching a namespace while another stops the InformerFactory, the
+    `remove_namespace` call should either succeed or raise an error saying that the factory was stopped.
     """
     error = outcome_of_a_stop_during("SharedInformer.remove_namespace", factory, call, hold).exception()
     assert error is None or str(error).startswith("the factory was stopped during the wait: ")
@@ -176,9 +176,9 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
 
 
 @pytest.mark.parametrize("method", CALLS)
-def test_methods_report_a_stopped_factory(factory, call, method):
-    """When an informer or factory method such as `relist` is called after `factory.stop()`, it should raise "the
-    factory was stopped". `remove_informer` and `stopped` should return None instead.
+def test_methods_that_need_a_running_factory_raise_after_stop(factory, call, method):
+    """When an InformerFactory has been stopped, methods that need it running, such as an informer's `relist()`, should
+    raise InformerError. Others, such as `remove_informer`, should return normally.
     """
     factory.stop()
     if method in NEED_A_RUNNING_FACTORY:

@@ -21,7 +21,7 @@ class Pod:
     metadata: Metadata
 
 
-def test_same_selection_returns_the_same_informer(factory, pods):
+def test_asking_twice_for_a_resource_returns_the_same_informer(factory, pods):
     """When `factory.informer(PODS)` is called a second time, it should return the existing, synced informer instead of
     creating another.
     """
@@ -148,8 +148,8 @@ def test_failed_start_leaves_no_thread(tmp_path):
 
 
 def test_stop_during_the_start_takes_effect(client, monkeypatch):
-    """When `stop()` is called during `start()`, as by a signal handler, the factory should be stopped once `start()`
-    returns.
+    """When `InformerFactory.stop()` is called while `start()` is still running, as a signal handler might do, the
+    factory should end up stopped and leave no thread behind.
     """
     factory, start = blocking.InformerFactory(client), informer.InformerFactory.start
 

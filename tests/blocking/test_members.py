@@ -111,8 +111,8 @@ def test_informer_reports_its_shard(factory, pods):
 
 
 def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
-    """When a new handler blocks in `on_add`, its registration should count the pending events in `backlog`.
-    `has_synced` should stay False until the handler has processed every object that was already cached.
+    """When a new event handler is stuck on its first object, the registration returned by `add_handler` should report a
+    backlog and `has_synced == False` until the handler catches up.
     """
     began, release = threading.Event(), threading.Event()
     registration = pods.add_handler(on_add=lambda _: began.set() or release.wait(SECONDS))
@@ -294,9 +294,9 @@ def test_remove_informer_stops_only_that_informer(server, factory, pods):
     assert factory.informers == [other, again]
 
 
-def test_remove_informer_waits_for_the_running_call(factory, pods):
-    """When `remove_informer` is called while a handler is running, it should wait for the handler, keep the lister
-    readable until then, and deliver no further events.
+def test_remove_informer_waits_for_a_running_handler(factory, pods):
+    """When an informer is removed from its InformerFactory while an event handler is running, the removal should wait
+    for the handler to return. The handler should get no further events.
     """
     calls, release = Calls(), threading.Event()
 
@@ -366,9 +366,9 @@ def test_mutual_informer_removal_does_not_deadlock(factory, pods, caplog):
     assert (factory.informers, caplog.messages) == ([], [])
 
 
-def test_remove_informer_rejects_a_foreign_argument(client, factory, pods):
-    """When `remove_informer` is given another factory's informer, it should raise ValueError and leave that informer's
-    handlers in place. Passing a resource such as `PODS` instead of an informer should raise TypeError.
+def test_factory_cannot_remove_another_factorys_informer(client, factory, pods):
+    """When an InformerFactory is asked to remove an informer that belongs to another factory, it should raise
+    ValueError and leave that informer's handlers in place.
     """
     registration = pods.add_handler(on_add=lambda _: None)
     with pytest.raises(TypeError, match="not Resource"):

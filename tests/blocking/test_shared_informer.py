@@ -197,7 +197,7 @@ def test_changes_yields_the_cache_and_then_each_change(server, pods):
     assert pods._twin._handlers.consumers == 0
 
 
-def test_changes_are_merged(server, client):
+def test_updates_are_coalesced_when_the_consumer_falls_behind(server, client):
     """When a consumer of `changes()` falls more than `max_backlog` events behind, updates of the same object should be
     coalesced. The last event should have the object's latest state.
     """

@@ -73,8 +73,8 @@ def signatures(function, left_out):
 
 @pytest.mark.parametrize(("twin", "function", "different"), TWINS, ids=[row[1].__qualname__ for row in TWINS])
 def test_blocking_signatures_match_asyncio(twin, function, different):
-    """When a function exists in both the blocking and the asyncio API, the two should have the same parameters,
-    defaults, types and overloads, apart from listed exceptions.
+    """When a function exists in both the blocking and the asyncio API, the two should have the same signature, apart
+    from a few parameters that deliberately exist in only one API.
     """
     assert signatures(function, different) == signatures(twin, different)
     one_sided = inspect.signature(twin).parameters.keys() ^ inspect.signature(function).parameters.keys()

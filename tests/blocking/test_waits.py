@@ -94,8 +94,8 @@ def test_deletion_wait_returns_once_the_object_is_gone(server, connection) -> No
 
 
 def test_ctrl_c_or_close_ends_the_wait(connection) -> None:
-    """When Ctrl-C interrupts its condition function, `blocking.wait_for` should raise KeyboardInterrupt. If the client
-    is closed during the wait, the call should raise InformerError.
+    """When `blocking.wait_for` is interrupted, it should stop waiting and raise: KeyboardInterrupt for Ctrl-C, or
+    InformerError if the client was closed.
     """
 
     def interrupted(_):
@@ -123,8 +123,8 @@ def test_asynchronous_condition_is_rejected(connection) -> None:
 
 @pytest.mark.long
 def test_wait_with_the_official_client_leaves_no_thread(server) -> None:
-    """When `blocking.wait_for` gets the official synchronous client, it should work and leave no thread behind. The
-    asyncio `wait_for` should reject that client and point to `blocking.wait_for`.
+    """When `blocking.wait_for` waits for a Job using the official synchronous Kubernetes client, it should return the
+    completed Job and leave no background thread running.
     """
     client = pytest.importorskip("kubernetes.client")
     set_status(server, COMPLETE)

@@ -30,8 +30,8 @@ def test_jitter_lengthens_each_delay_by_a_random_fraction() -> None:
 
 @given(st.lists(st.floats(0, 1, exclude_max=True), min_size=1, max_size=2000).map(iter), st.data())
 def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[float], data: st.DataObject) -> None:
-    """When up to 1,200 requests fail in a row, the exponential backoff should not overflow. Jitter should keep each
-    retry delay between its nominal value, which is capped at 30 s, and twice that value.
+    """When as many as 1,200 requests fail in a row, the exponential backoff should level off at 30 to 60 s, including
+    jitter, instead of overflowing.
     """
     backoff = RetryDelays(rng=lambda: next(chances, 0.5))
     for step in range(data.draw(st.sampled_from([1, 5, 50, 1200]))):
@@ -110,8 +110,8 @@ def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | N
     ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
 )
 def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, resets: list[int]) -> None:
-    """When the retry delay has reached 30 s, four watches that each end normally after 8 s should reset the backoff,
-    because together they outlast that delay. Four watches that each end in an error after 8 s should not.
+    """When the server recovers but every watch is short, the backoff should still reset once the watches have been open
+    long enough in total. Watches that each fail after a few seconds should not reset it.
     """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(2 if resets else 1):
@@ -127,9 +127,9 @@ def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, r
         assert found == resets
 
 
-def test_an_outage_has_about_one_attempt_a_minute() -> None:
-    """When every attempt fails for 30 minutes, `RetryDelays` should allow 40 to 50 attempts, which is no more than
-    client-go made before 0.36.
+def test_backoff_allows_40_to_50_requests_in_a_half_hour_outage() -> None:
+    """When the API server is down for 30 minutes, the reflector's backoff should allow only 40 to 50 requests, which is
+    no more than client-go sent before 0.36.
     """
     backoff = RetryDelays(rng=lambda: 0.5)
     time, attempts = 0.0, 0
@@ -156,8 +156,10 @@ async def test_rate_limit_allows_a_burst_of_five_then_one_per_period() -> None:
     assert starts == [0, 0, 0, 0, 0, 6, 12, 18, 24]
 
 
-async def test_idle_rate_limiter_saves_only_one_burst() -> None:
-    """When no request was sent for an hour, the reflector's rate limiter should still allow only five requests at once."""
+async def test_rate_limiter_burst_does_not_grow_while_idle() -> None:
+    """When the reflector's rate limiter has been idle for an hour, it should allow only its usual burst of five
+    requests, and delay the rest.
+    """
     limiter, time = Limiter(), asyncio.get_running_loop().time
     for _ in range(5):
         await limiter.wait()
@@ -169,7 +171,9 @@ async def test_idle_rate_limiter_saves_only_one_burst() -> None:
 
 
 async def test_concurrent_waiters_are_released_one_by_one() -> None:
-    """When several callers wait for the rate limiter, it should release one per period."""
+    """When several tasks wait on a rate limiter that allows one request every 6 s, they should proceed 6 s apart
+    instead of all at once.
+    """
     limiter, time = Limiter(burst=1), asyncio.get_running_loop().time
     begin = time()
     starts = []

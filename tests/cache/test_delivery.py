@@ -61,9 +61,9 @@ async def test_iterator_returns_a_queued_change_without_yielding_to_the_loop(que
     assert not loop_ran.is_set()
 
 
-async def test_thread_takes_changes_until_none_is_pending(queue: DeltaQueue[KubeObject]) -> None:
-    """When a thread reads from a `ChangeIterator` that has two queued changes, it should get exactly those two changes
-    and then None, leaving the queue empty.
+async def test_polling_returns_the_queued_events_and_then_none(queue: DeltaQueue[KubeObject]) -> None:
+    """When an informer's event queue is polled with the method meant for other threads, each call should return the
+    next event, or None once the queue is empty.
     """
     take = ChangeIterator(queue, lambda: None)._take_in_thread
     assert [change.object.name for change in iter(take, None)] == ["a", "b"]

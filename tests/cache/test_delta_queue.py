@@ -200,9 +200,9 @@ async def test_merging_leaves_the_net_change_of_an_object(known: list, pending: 
     assert bench.delivered(queue) == left
 
 
-async def test_no_merging_up_to_the_limit():
-    """When `DeltaQueue` holds exactly `max_backlog` changes of one object, it should keep them separate, and merge them
-    only once another change arrives.
+async def test_events_are_coalesced_only_above_max_backlog():
+    """When events for one object pile up in a handler's queue, the queue should keep up to `max_backlog` of them
+    separate. One more should make it coalesce them into a single event.
     """
     bench = Bench()
     await bench.relist()
@@ -244,8 +244,8 @@ async def test_queue_overflow_does_not_delay_has_synced():
 
 
 async def test_max_backlog_applies_again_after_a_large_initial_list():
-    """When a handler's queue with `max_backlog=10` has delivered an initial list of 100 objects, it should merge later
-    updates instead of letting them pile up. A large list raises the limit only temporarily.
+    """When updates pile up in a handler's queue, the queue should coalesce them to stay near its `max_backlog` of 10
+    events, even if it earlier held an initial list of 100 objects.
     """
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
@@ -291,8 +291,8 @@ async def test_only_objects_of_the_first_list_are_initial():
 
 
 async def test_large_relist_is_coalesced_only_when_a_second_one_piles_up():
-    """When one relist exceeds the size limit of a handler's event queue, the queue should keep every event. If a second
-    relist piles up behind it, the queue should coalesce the events into one per object.
+    """When two large relists pile up in a slow handler's queue, the queue should coalesce their events into one per
+    object. The first relist alone should not trigger this, because it has no duplicates.
     """
     bench = Bench(max_backlog=2)
     merges: list[int] = []

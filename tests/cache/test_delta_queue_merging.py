@@ -7,9 +7,9 @@ import pytest
 from tests.support import Bench, bad, good, obj
 
 
-async def test_large_initial_list_does_not_count_as_a_queue_overflow() -> None:
-    """When the initial list exceeds the size limit of a handler's event queue, a later update should still arrive as
-    its own event, instead of being folded into the object's queued add event.
+async def test_update_after_a_large_initial_list_is_delivered_separately() -> None:
+    """When a handler's queue is long only because of the initial list, a later update should still arrive as a separate
+    event. Events are coalesced only for handlers that fall behind.
     """
     bench = Bench(max_backlog=2)
     await bench.relist(*(good(obj(name)) for name in "abc"))

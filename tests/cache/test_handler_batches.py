@@ -53,8 +53,8 @@ class Pause:
 
 
 async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handler, monkeypatch):
-    """When 200 changes are queued for a handler that runs in a thread, the informer should hand them to the thread as
-    one job, or as 200 jobs if batching is off. Either way, `handler.backlog` should drop by one after each call.
+    """When 200 events are queued for a handler that runs in a worker thread, the informer should pass them to the
+    thread all at once if batching is enabled, and otherwise one by one.
     """
     jobs, backlogs, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
@@ -66,9 +66,9 @@ async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handl
 
 
 @pytest.mark.parametrize("inherits_context", [True, False])
-async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits_context):
-    """When an event handler running in a worker thread signals an asyncio task to unregister it, the handler should not
-    be called again, even though more events are queued.
+async def test_threaded_handler_gets_no_events_after_asking_a_task_to_remove_it(informer, inherits_context):
+    """When an event handler in a worker thread signals an asyncio task to call `handler.remove()`, the handler should
+    not be called again, even though more events are queued.
     """
     loop, calls, enough = asyncio.get_running_loop(), [], asyncio.Event()
 
@@ -87,8 +87,8 @@ async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits
 
 
 async def test_removal_scheduled_on_the_loop_prevents_further_calls(informer):
-    """When an `in_thread` handler schedules its own removal on the event loop and returns without waiting, it should
-    not be called again.
+    """When an event handler in a worker thread schedules its own removal on the event loop and returns without waiting,
+    it should not be called again.
     """
     loop, calls = asyncio.get_running_loop(), []
 
@@ -148,8 +148,8 @@ async def test_removal_or_stop_ends_the_batch(fake, end, add_handler):
 
 
 async def test_outside_cancellation_loses_no_change(informer, caplog, add_handler):
-    """When other code cancels a handler's asyncio task while the handler's thread is working through queued changes,
-    the informer should log a handler failure, and still deliver every change exactly once.
+    """When unrelated code cancels the asyncio task that feeds events to a threaded handler, the informer should log a
+    failure and still deliver every event exactly once.
     """
     pause = Pause("n100")
     handler = add_handler(informer, on_add=pause, name="h")
@@ -189,8 +189,8 @@ async def test_context_variables_do_not_leak_between_calls(informer, add_handler
 
 @pytest.mark.real_time
 async def test_concurrent_merging_keeps_the_order_per_object(add_handler):
-    """When the event loop merges a handler's pending changes while the handler's thread consumes them, the handler
-    should still receive each object's changes in order.
+    """When a handler in a worker thread falls so far behind that the informer coalesces its queued events, the handler
+    should still see each object's updates in order.
     """
     fake, known, wrong = source(*NAMES[:20]), {}, []
 

@@ -144,7 +144,7 @@ async def test_async_callable_object_is_awaited(informer: SharedInformer):
 
 
 async def test_coroutine_returned_from_a_thread_is_awaited(informer: SharedInformer):
-    """When an `in_thread` callback returns a coroutine, the informer should await that coroutine on the event loop."""
+    """When an event handler runs in a worker thread and returns a coroutine, the informer should await that coroutine."""
     calls = []
 
     async def note(name: str) -> None:
@@ -393,8 +393,8 @@ async def test_remove_waits_for_the_last_call(informer: SharedInformer, fake: Fa
 
 
 async def test_handler_can_remove_itself(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler awaits its own `remove` inside a callback, `remove` should return instead of deadlocking, and the
-    handler should not be called again.
+    """When an event handler unregisters itself from inside its own callback, it should not deadlock, and should not be
+    called again.
     """
     calls = []
 
@@ -545,8 +545,8 @@ def test_handler_is_named_after_its_first_callback():
 
 
 async def test_wait_for_sync_returns_after_the_initial_objects() -> None:
-    """When a caller waits for a handler to sync, it should return only after the handler has received all initial
-    objects.
+    """When an event handler is slow, `wait_for_sync()` on the handler's registration should not return until the
+    handler has processed every object of the initial list.
     """
     fake = source()
     for name in "abc":
@@ -637,8 +637,8 @@ async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerW
 
 
 async def test_removal_from_a_spawned_task_waits_for_the_running_call(informer: SharedInformer) -> None:
-    """When a handler starts a background task for object A, and that task calls `handler.remove()` while the handler is
-    busy with object B, `remove` should wait until the call for B has returned.
+    """When a background task unregisters a busy event handler, the removal should wait for the running callback to
+    return, even if the handler itself started that task earlier.
     """
     calls, removed = [], []
 
@@ -712,8 +712,8 @@ async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: st
 
 
 async def test_repeated_failure_logs_one_traceback(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler raises KeyError for 1,000 objects, the informer should log only one traceback for each line of
-    code that raises. Repeats should be summarized in a short message at the 10th and the 100th object.
+    """When a handler raises the same exception from the same line for hundreds of objects, the informer should log that
+    traceback once, and afterwards only an occasional count of the failures.
     """
     fake = source(*(f"o{number}" for number in range(1000)))
 

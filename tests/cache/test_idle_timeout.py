@@ -46,8 +46,8 @@ async def _watch(
 async def test_three_missed_bookmarks_end_the_watch(
     bookmarks: list[float], events: list[float], ends: float | None
 ) -> None:
-    """When bookmarks have arrived at regular intervals and the watch then stays silent for 3.5 intervals, `IdleTimeout`
-    should end the watch as dead. Without regular bookmarks, it should leave the watch open.
+    """When a watch that has received regular bookmarks goes silent and misses three in a row, it should be closed as
+    dead. A watch that never had regular bookmarks should stay open.
     """
     lived, idle = await _watch(bookmarks, events)
     assert lived == pytest.approx(2000 if ends is None else ends)
@@ -63,9 +63,9 @@ async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
     assert idle.cutoff is None
 
 
-async def test_silence_limit_counts_from_the_last_activity() -> None:
-    """When code runs under a 60 s idle timeout, it should be interrupted 60 s after its last recorded activity, not 60
-    s after it started.
+async def test_idle_timeout_counts_from_the_last_data_received() -> None:
+    """When a connection's idle timeout is 60 s and data arrives after 50 s, the countdown should restart, so that the
+    timeout fires at 110 s.
     """
     loop = asyncio.get_running_loop()
     begin = loop.time()
@@ -95,7 +95,7 @@ async def test_interrupt_ends_the_block_at_once() -> None:
     assert idle.cutoff is Cutoff.INTERRUPTED
 
 
-async def test_scheduled_interrupt_replaces_an_earlier_one() -> None:
+async def test_new_deadline_replaces_the_previous_one() -> None:
     """When code under `IdleTimeout`, a context manager like `asyncio.timeout`, sets a deadline and then another, it
     should be interrupted only at the second deadline, or never if that is infinite.
     """
@@ -125,9 +125,8 @@ async def test_errors_of_the_block_propagate() -> None:
 
 
 async def test_outside_cancellation_propagates() -> None:
-    """When a task is cancelled inside `IdleTimeout`, the context manager that ends silent watches, CancelledError
-    should propagate. That should hold even if the block is being ended early with `IdleTimeout.interrupt()` at the same
-    moment.
+    """When a task is cancelled inside `IdleTimeout`, a context manager like `asyncio.timeout`, the CancelledError
+    should propagate instead of being swallowed.
     """
 
     async def body(idles: list[IdleTimeout]) -> None:

@@ -316,7 +316,7 @@ async def test_in_raises_for_a_quarantined_key():
     assert "n2/broken" not in lister.keys()  # noqa: SIM118 - the view has what the cache has
 
 
-async def test_in_rejects_an_object_in_place_of_a_key():
+async def test_lookup_with_a_non_string_key_raises_type_error():
     """When `x in lister` or `lister[x]` is given an object instead of a `namespace/name` string, the lister should
     raise TypeError instead of reporting the object as missing.
     """

@@ -45,9 +45,9 @@ async def test_not_found_does_not_quote_an_object_passed_as_the_name() -> None:
     assert "hunter2" not in str(caught.value)
 
 
-async def test_withheld_depends_only_on_the_requested_namespace() -> None:
-    """When `Lister.withheld` is asked for the invalid objects of one namespace, it should return them even if another
-    namespace has not synced. For a namespace that is not watched, it should raise NotFollowedError.
+async def test_invalid_objects_can_be_listed_before_other_namespaces_sync() -> None:
+    """When a lister is asked which objects in one namespace failed validation, it should return them even if another
+    namespace has not synced yet.
     """
     bench = Bench()
     await bench.relist(bad(obj("a")))

@@ -77,17 +77,17 @@ def complete_index(lister: Lister[KubeObject]) -> list[str]:
     ("read", "broken"), [(complete_list, INVALID_A), (complete_index, INVALID_A), (complete_index, UNINDEXABLE_A)]
 )
 async def test_require_complete_never_omits_an_object_whose_validity_changes(read: Read, broken: Event) -> None:
-    """When an object starts or stops failing validation while another thread lists the cache with
-    `require_complete=True` (no partial results), that call should either return the object or raise IncompleteError.
+    """When an object becomes invalid or valid while another thread lists the cache with `require_complete=True`, the
+    lister should never silently omit it. Raising IncompleteError is acceptable.
     """
     assert await outcomes([A, B], read, broken) == {"a b", IncompleteError}
     assert await outcomes([broken, B], read, A) == {"a b", IncompleteError}
 
 
 @pytest.mark.parametrize(("one", "other"), [(A, INVALID_A), (INVALID_A, A)])
-async def test_get_finds_an_object_that_enters_and_leaves_quarantine(one: Event, other: Event) -> None:
-    """When an object alternates between valid and invalid while another thread is in `Lister.get`, the call should
-    return the object or raise QuarantinedError, but never NotFoundError.
+async def test_get_never_reports_an_intermittently_invalid_object_as_missing(one: Event, other: Event) -> None:
+    """When an object alternates between valid and invalid while another thread reads it, `Lister.get` should either
+    return it or report it as invalid, but never raise NotFoundError.
     """
     assert await outcomes([one], lambda lister: [lister.get("ns/a").name], other, one) == {"a", QuarantinedError}
 
@@ -117,8 +117,8 @@ async def test_listing_invalid_objects_is_safe_during_a_concurrent_write() -> No
 
 
 async def test_lookup_raises_incomplete_error_during_a_concurrent_index_failure() -> None:
-    """When an index function has failed for one object, an index lookup with `require_complete=True` should raise
-    IncompleteError, even if another thread records a second such failure during the lookup.
+    """When some objects could not be indexed, an index lookup with `require_complete=True` should raise
+    IncompleteError. It should not crash because another thread is updating the record of those objects.
     """
     assert await outcomes([UNINDEXABLE_A], complete_index, good(obj("b"))) == {IncompleteError}
 
@@ -146,8 +146,8 @@ async def test_read_survives_a_namespace_that_is_added_meanwhile() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("read", [complete_list, complete_index])
 async def test_require_complete_never_omits_a_briefly_invalid_object(read: Read) -> None:
-    """When a validation failure briefly hides an object while another thread lists the cache with
-    `require_complete=True` (no partial results), that call should either return the object or raise IncompleteError.
+    """When an object becomes invalid and then valid again while another thread lists the cache with
+    `require_complete=True`, the lister should never silently omit it. Raising IncompleteError is acceptable.
     """
     assert await outcomes([A, B], read, INVALID_A, A) == {"a b", IncompleteError}
 

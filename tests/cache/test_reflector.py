@@ -273,11 +273,11 @@ ROWS: list[Row] = [
 @pytest.mark.parametrize(
     ("answers", "requests", "store_calls"), [row[1:] for row in ROWS], ids=[row[0] for row in ROWS]
 )
-async def test_scripted_responses_cause_the_expected_requests(
+async def test_reflector_rewatches_or_relists_according_to_the_response(
     answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
-    """When a watch gets its first 410, the reflector should relist immediately. This table-driven test checks the
-    reflector's requests and store updates for that and many other sequences of server responses.
+    """When the server responds as scripted in a row of the table `ROWS`, the reflector should make exactly that row's
+    requests and store updates. For example, a first 410 should cause an immediate relist.
     """
     async with running(Source([*answers])) as one:
         await one.until(890)
@@ -423,8 +423,8 @@ async def test_auto_falls_back_after_ten_silent_seconds() -> None:
 
 
 async def test_unidentifiable_objects_are_counted() -> None:
-    """When LIST pages, watch events or a streaming list contain items without a readable namespace/name, the reflector
-    should report the number of those items to the store.
+    """When a list or watch contains objects without a readable namespace/name, the reflector should count them, so that
+    the cache knows that it is incomplete.
     """
     pages: list[Page[KubeObject]] = [Page([], "10", "t", unidentifiable=1), Page([], "10", "", unidentifiable=2)]
     async with running(Source([*pages, [Bookmark("11", unidentifiable=1)]])) as one:

@@ -36,8 +36,8 @@ async def test_retry_after_is_honored_up_to_five_minutes(retry_after: float, sec
 
 
 async def test_lists_and_watches_share_one_backoff() -> None:
-    """When LIST requests, WATCH requests and an open watch fail one after another, the reflector should apply a single
-    exponential backoff to all of them, up to 30 s.
+    """When first lists and then watches fail, the reflector should keep doubling one shared retry delay, up to 30 s,
+    instead of starting a new backoff for the watches.
     """
     no = ApiError("no", status=503)
     async with running(Source([no, no, START, no, [StreamBrokenError("x")], no, no, no, no])) as one:
@@ -167,8 +167,8 @@ async def test_only_consecutive_empty_pages_count_toward_the_limit() -> None:
 
 
 async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
-    """When every watch fails after 6 s, the reflector should keep increasing its retry delay, even though the watches
-    together exceed the 10 s that would reset the backoff.
+    """When every watch delivers an event but fails after only 6 s, the reflector should keep increasing its retry delay
+    instead of treating the server as recovered.
     """
     watches = [[6, item("a", str(version)), ApiError("reset")] for version in (11, 12, 13)]
     async with running(Source([START, *watches])) as one:

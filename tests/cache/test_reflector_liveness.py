@@ -61,10 +61,11 @@ async def test_failed_periodic_list_is_retried_with_exponential_backoff() -> Non
 
 
 @pytest.mark.parametrize(("silent_watch", "contact"), [([...], 600), ([..., DOWN], 300)])
-async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_watch: list, contact: float) -> None:
-    """When a watch ends without any event, and a LIST with `limit=1` shows that the server's resource version is
-    unchanged, the reflector should record the cache as up to date. It should not do so if the watch ended with an
-    error.
+async def test_cache_counts_as_fresh_only_if_an_idle_watch_ended_without_error(
+    silent_watch: list, contact: float
+) -> None:
+    """When a watch delivered no events and the server's resourceVersion turns out to be unchanged, the reflector should
+    consider its cache up to date only if that watch ended without an error.
     """
     source = Source([START, WITH_BOOKMARK, silent_watch, page("10"), *[DOWN] * 10])
     async with running(source) as run:
@@ -73,10 +74,9 @@ async def test_version_check_confirms_the_cache_only_after_a_clean_end(silent_wa
         assert last_contact(run) == contact
 
 
-async def test_only_two_watches_without_events_count_as_contact() -> None:
-    """When the server keeps accepting watches that then fail without an event, only the first two should reset
-    `health.seconds_since_contact`. An accepted watch is normally a sign of life, but without a limit this server would
-    look healthy forever.
+async def test_watches_that_open_and_then_fail_stop_counting_as_a_sign_of_life() -> None:
+    """When the server keeps accepting watches that then fail without an event, the reflector should count only the
+    first two as a sign of life. Otherwise this server would look healthy forever.
     """
     source = Source([START, [5, DOWN], [5, DOWN]])
     async with running(source) as run:

@@ -127,9 +127,9 @@ async def outages(server: Server, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_lag_returns_to_its_level_before_the_outages(seed: int) -> None:
-    """When the API server has recovered from a series of outages, leftover backoff should not slow the reflector down.
-    Its average lag should be at most one second higher than before the outages.
+async def test_watches_reopen_as_quickly_as_before_the_outages(seed: int) -> None:
+    """When the API server has recovered from a series of outages, the reflector should reopen its watches about as
+    quickly as it did before, with no leftover backoff.
     """
     rng = random.Random(seed)
     async with generated(rng) as (server, _):

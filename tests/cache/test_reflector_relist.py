@@ -86,7 +86,9 @@ async def test_failing_relist_does_not_block_the_watch() -> None:
 
 
 async def test_relist_abandons_a_watch_that_is_opening() -> None:
-    """When `relist` is called while a watch is opening, it should abandon that watch and list."""
+    """When the reflector is asked to relist while its WATCH request is still unanswered, it should cancel that request
+    and send a LIST immediately.
+    """
     source = Source([START, FOREVER, page("20", "b")])
     async with running(source) as one:
         for _ in range(100):
@@ -119,8 +121,8 @@ async def test_cancelled_relist_leaves_the_reflector_running() -> None:
 
 
 async def test_relist_uses_a_new_streaming_list() -> None:
-    """When `relist` is called with `initial_list="stream"`, the reflector should let any streaming list (WatchList) in
-    progress finish, and then start a new one.
+    """When the reflector is asked to relist in the middle of a streaming list (WatchList), it should finish that
+    streaming list and then start a new one.
     """
     answers = [
         [item("a", "1"), 20, final_bookmark("10"), FOREVER],

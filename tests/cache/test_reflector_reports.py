@@ -137,8 +137,8 @@ async def test_oversized_response_switches_to_pagination() -> None:
 
 
 async def test_oversized_pages_reduce_the_page_size() -> None:
-    """When LIST pages exceed the client's size limit, the reflector should lower `limit` (500, 125, 31) until a page
-    fits, and keep that value for later relists.
+    """When a LIST page is too large for the client, the reflector should retry with a smaller `limit` until a page
+    fits, and keep that `limit` for later relists.
     """
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     answers = [
@@ -168,8 +168,8 @@ async def test_programming_error_in_a_source_stops_the_reflector(bug: Exception,
 
 
 async def test_health_tracks_contact_and_consecutive_failures() -> None:
-    """When requests fail and succeed, the reflector should track the number of consecutive failures, the last error,
-    and the time since it last heard from the server.
+    """When two LISTs fail and the third succeeds, the reflector's health status should count two failures and then go
+    back to zero. It should also show how long the server has been silent.
     """
     no = ApiError("no", status=503)
     async with running(Source([no, no, 5, START, [10, Bookmark("11"), 50, no, FOREVER]])) as one:

@@ -244,9 +244,8 @@ def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: P
     ],
 )
 def test_streaming_is_tried_again_after_an_outage_forced_a_plain_list(error: Exception, after: Phase) -> None:
-    """When the reflector has fallen back to a LIST because three streaming lists failed during an outage (502,
-    connection refused), it should try streaming again at the next relist. After timeouts or unknown errors, it should
-    stay with LIST.
+    """When 502s or refused connections have made the reflector fall back from streaming lists (WatchList) to a plain
+    LIST, it should try streaming again at the next relist.
     """
     state = new(streaming=True)
     for _ in range(3):
@@ -258,9 +257,9 @@ def test_streaming_is_tried_again_after_an_outage_forced_a_plain_list(error: Exc
     assert state.next_phase(0) is after
 
 
-def test_watch_gets_a_turn_after_a_failed_list() -> None:
+def test_reflector_tries_a_watch_again_after_a_failed_relist() -> None:
     """When watches keep failing and a relist fails too, the reflector should try another watch before it lists again,
-    even if the next relist is already due.
+    instead of retrying only the LIST.
     """
     state = synced()
     for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
@@ -350,9 +349,8 @@ def test_watch_is_retried_if_the_list_fails_too() -> None:
 
 @pytest.mark.parametrize("progress", ["moved", "late", "clean"])
 def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None:
-    """When two watches fail and the next one works, `ReflectorState` should wait for three new failures before it
-    relists. A watch works if it advances the resource version, delivers an event after its first second, or ends
-    without an error.
+    """When two watches fail and the next one works, the reflector should reset its failure count. It relists only after
+    three watches in a row have failed.
     """
     state = synced()
     for _ in range(2):
@@ -410,8 +408,8 @@ def test_watches_that_keep_ending_within_a_second_cause_a_relist() -> None:
 
 
 def test_unreadable_event_causes_a_list() -> None:
-    """When a watch fails on an event that cannot be parsed, the reflector should relist. If that happens again at the
-    same resource version, the next LIST should be a consistent read, because the server's watch cache may be lagging.
+    """When a watch fails on an event that cannot be parsed, the reflector should relist, because resuming the watch
+    would only deliver the same event again.
     """
     state = synced()
     assert watched(state, 0.0, heard=True, error=LOST) is Phase.LIST
@@ -429,8 +427,8 @@ def test_unreadable_event_causes_a_list() -> None:
 
 
 def test_watch_resumes_after_a_relist_succeeds_or_runs_out_of_attempts() -> None:
-    """When `ReflectorState.request_list(2)` asks for a relist with two attempts, the next request should be a LIST.
-    After one successful or two failed LISTs, the next request should be a watch.
+    """When a synced reflector is asked to relist with at most two attempts, it should go back to watching afterwards,
+    even if both attempts fail. Its old resourceVersion is still usable.
     """
     state = synced()
     state.request_list(2)
@@ -462,8 +460,8 @@ def test_watch_resumes_after_a_relist_succeeds_or_runs_out_of_attempts() -> None
 def test_silent_watches_cause_a_version_check(
     bookmarks_before: bool, watches: list[tuple[float, bool]], after: Phase, error: Exception | None
 ) -> None:
-    """When a server that used to send bookmarks sends nothing for five minutes, on one watch or across several, the
-    reflector should query the server's resource version to detect an etcd restore.
+    """When a server that used to send bookmarks is silent for five minutes, the reflector should check the server's
+    resourceVersion. An etcd restore can move that version backwards, which leaves watches silent.
 
     This holds whether the watches end normally or a proxy breaks them.
     """
@@ -493,8 +491,8 @@ def test_silent_watches_cause_a_version_check(
     ],
 )
 def test_lower_server_version_causes_a_relist(ours: str, theirs: str, restored: bool) -> None:
-    """When the server's resource version is lower than the cache's, `ReflectorState` should assume that etcd was
-    restored from a backup, and list the latest state.
+    """When the server's resourceVersion is lower than the cache's, the reflector should assume that etcd was restored
+    from a backup, and relist.
     """
     state = synced(ours)
     state.on_version(theirs, 0)

@@ -28,8 +28,8 @@ def test_410_on_reconnect_suspends_idle_watch_reconnects_for_an_hour() -> None:
 
 @pytest.mark.parametrize(("now", "allowed"), [(PAUSE_SECONDS - 1, False), (PAUSE_SECONDS, True)])
 def test_410_prolongs_the_suspension_of_idle_watch_reconnects(now: float, allowed: bool) -> None:
-    """When a precautionary reconnect of an idle watch gets 410 Gone, the reflector should avoid such reconnects for an
-    hour. Another 410 within that hour should extend the pause.
+    """When the reflector has stopped reconnecting idle watches for an hour because a reconnect got 410 Gone, a further
+    410 on an ordinary watch should restart that hour.
     """
     renewals = paused_at(0)
     renewals.on_error("20", now, expired=True)
@@ -38,8 +38,8 @@ def test_410_prolongs_the_suspension_of_idle_watch_reconnects(now: float, allowe
 
 @pytest.mark.parametrize(("now", "allowed"), [(1, True), (300, True), (301, False)])
 def test_410_soon_after_a_bookmark_does_not_stop_idle_watch_reconnects(now: float, allowed: bool) -> None:
-    """When a precautionary reconnect of an idle watch gets 410 Gone within five minutes of a bookmark, the reflector
-    should keep making such reconnects. The resourceVersion was fresh, so reconnecting was not to blame.
+    """When the reflector reconnects an idle watch and gets 410 Gone despite a recent bookmark, it should keep
+    reconnecting idle watches. Without bookmarks it would stop, because each reconnect could then cost a relist.
     """
     renewals = Renewals()
     renewals.on_bookmark(0)
@@ -55,8 +55,8 @@ def test_410_soon_after_a_bookmark_does_not_stop_idle_watch_reconnects(now: floa
 def test_idle_watches_are_not_reconnected_if_the_server_ignores_timeouts(
     trial: bool, now: float, allowed: bool
 ) -> None:
-    """When a server turns out to ignore `timeoutSeconds` and end watches on its own schedule, the reflector should
-    temporarily leave idle watches open, instead of reconnecting them as a precaution against dead connections.
+    """When a server ignores `timeoutSeconds` and ends watches on its own timer, the reflector should pause its routine
+    reconnects of idle watches. Each reconnect would restart that timer, so no watch would end normally.
     """
     renewals = Renewals()
     renewals.on_broken_end(first_without_end=trial)
@@ -71,8 +71,8 @@ def test_idle_watches_are_not_reconnected_if_the_server_ignores_timeouts(
 def test_next_watch_is_not_interrupted_after_a_watch_outlasts_its_timeout(
     watches: int, late: float, allowed: bool
 ) -> None:
-    """When a watch runs well past its `timeoutSeconds`, the reflector should not interrupt the next watch for being
-    idle, so that it can learn when this server really ends watches.
+    """When a watch runs well past its `timeoutSeconds`, the reflector should leave the next watch open to see whether
+    the server ever ends it. Normally, the reflector reconnects a watch that goes idle.
     """
     state, now = ReflectorState("widgets", StreamingLists(enabled=False)), 0.0
     state.on_list("10", now)

@@ -705,9 +705,9 @@ def test_mapping_from_an_index_function_is_rejected() -> None:
 # ---------------------------------------------------------------------- the cache
 
 
-async def test_every_event_advances_the_cache_version():
-    """When a watch event or a bookmark arrives, the cache should adopt its resource version, unless that version is
-    empty.
+async def test_cache_remembers_the_last_nonempty_resource_version():
+    """When watch events and bookmarks arrive, the cache should remember the last resourceVersion that they carried,
+    ignoring empty ones.
     """
     bench = Bench()
     await bench.relist(good(obj("a")))

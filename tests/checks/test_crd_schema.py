@@ -237,7 +237,7 @@ def test_unsupported_pattern_is_rejected(pattern: str) -> None:
     st.text(max_size=30),
     st.sampled_from(["date", "date-time", "duration", "byte", "ipv4", "cidr", "mac", "uri", "uuid"]),
 )
-def test_formats_never_raise(text: str, name: str) -> None:
+def test_openapi_format_validation_does_not_crash_on_any_string(text: str, name: str) -> None:
     """When an arbitrary string is validated against an OpenAPI format such as date or uuid, it should never cause an
     exception.
     """

@@ -101,8 +101,8 @@ def test_malformed_field_path_is_rejected(text):
     ],
 )
 def test_invalid_duration_is_reported_with_its_path(path, spec, problems):
-    """When fields at the path given to `checks.duration` are not valid durations, it should report each with its path
-    and value.
+    """When a field holds an invalid duration, such as "1" without a unit, the validator `checks.duration` should report
+    the field's path and value.
     """
     assert found(checks.duration(path), spec) == problems
 
@@ -132,7 +132,7 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
 )
 def test_invalid_quantity_is_reported_with_its_path_and_value(spec, problems):
     """When a field holds an invalid quantity such as "1GB", the validator `checks.quantity` should report the field's
-    path and value. The optimized code that validates all fields at once should reject the object too.
+    path and value.
     """
     assert [one for check in SIZES for one in found(check, spec)] == problems
     assert Projection((c.steps, c.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
@@ -160,9 +160,9 @@ def test_values_stay_short_and_printable():
     assert "5000" in values[1]
 
 
-def test_field_checks_compare_by_what_they_check():
-    """When `checks.duration("spec.a")` is compared with another check, the two should be equal only if they validate
-    the same field in the same way.
+def test_validators_with_the_same_field_and_format_are_equal():
+    """When two field validators are compared with `==`, they should be equal only if they have the same field path and
+    expect the same format, such as a duration.
     """
     assert checks.duration("spec.a") == checks.duration("spec.a")
     assert checks.duration("spec.a") != checks.duration("spec.b")
@@ -206,9 +206,9 @@ values = st.recursive(
 
 
 @given(some_checks, values, values)
-def test_fast_path_never_accepts_an_invalid_object(all_checks, spec, status):
-    """When any single field check rejects an object, `Projection`, which runs all the checks at once for speed, should
-    reject the object too.
+def test_combined_validator_never_accepts_an_invalid_object(all_checks, spec, status):
+    """When several field validators are combined into one for speed, the combined validator should reject every object
+    that any of them would reject alone.
     """
     raw = json.dumps({"metadata": {"name": "a", "x": "1"}, "spec": spec, "status": status}).encode()
     one = KubeObject.parse(raw)
@@ -217,9 +217,9 @@ def test_fast_path_never_accepts_an_invalid_object(all_checks, spec, status):
     assert not (bad and projection.passes(raw))
 
 
-def test_fast_path_accepts_valid_objects():
-    """When all checked fields are valid or absent, `Projection`, which runs all field checks at once for speed, should
-    accept the object.
+def test_combined_validator_accepts_valid_objects():
+    """When validators for several duration and quantity fields are combined into one for speed, the combined validator
+    should accept an object in which those fields are valid or absent.
     """
     some = [
         checks.duration("spec.a"),
@@ -287,8 +287,8 @@ def test_cached_values_are_not_accepted_at_other_paths(spec: dict[str, Any]):
 
 @pytest.mark.parametrize("key", ['a"b', "a\\b", "a\nb", "é", "a.b", "*", "'"], ids=ascii)
 async def test_path_can_contain_any_key(key):
-    """When a check's field path has a map key with quotes or other special characters, as in `spec.limits["a.b"]`, the
-    value under that key should still be validated.
+    """When a user configures validation for a field path with special characters in a map key, such as
+    `spec.limits["a.b"]`, an invalid value under that key should still be detected.
     """
     path = f"spec.limits[{json.dumps(key, ensure_ascii=False)}]".replace("\\n", "\n")
     judges = [checks.duration(path), checks.duration("spec.limits.plain")]
@@ -329,8 +329,8 @@ def test_near_match_for_a_validated_field_is_reported_as_a_typo(specs: list[byte
 
 
 def test_search_for_a_misspelled_field_stops_after_a_few_objects(monkeypatch: pytest.MonkeyPatch):
-    """When a validator is configured for `spec.refresh` and none of 1,000 objects has that field, only the first few
-    objects should be searched for a similarly spelled field that would indicate a typo.
+    """When a user configures validation for a field that no object has, the path may be a typo. The library should look
+    for similar field names in only a few objects, to keep large lists fast.
     """
     searched: set[bytes] = set()
 

@@ -34,8 +34,8 @@ def parsed(text: str) -> int | None:
 
 
 def test_go_duration_table_is_complete():
-    """When the test data file go_duration_table.json is loaded, no rows should be missing. It holds results of Go's
-    `time.ParseDuration`, with which other tests compare our duration parser.
+    """When the recorded results of Go's `time.ParseDuration` are loaded as test data, there should be 338 of them.
+    Otherwise a truncated file would silently weaken the tests of our duration parser.
     """
     assert len(TABLE) == 338
     assert sum(row["ok"] for row in TABLE) == 157
@@ -43,7 +43,9 @@ def test_go_duration_table_is_complete():
 
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: ascii(row["input"])[:40])
 def test_duration_agrees_with_go(row):
-    """When a duration is parsed, it should match the recorded result of Go's ParseDuration to the nanosecond."""
+    """When our duration parser is given a string, it should agree with Go's `time.ParseDuration` on whether the string
+    is valid and on its value in nanoseconds.
+    """
     assert parsed(row["input"]) == row["ns"]
     assert (formats.duration_problem(row["input"]) is None) == row["ok"]
 

@@ -35,8 +35,8 @@ def test_matcher_agrees_with_re(pattern: str) -> None:
 
 
 def test_matcher_avoids_exponential_backtracking() -> None:
-    """When a backtracking regex engine would try 2**253 ways to match a name, the library's matcher for CRD patterns
-    should return the right result without hanging.
+    """When a CRD's validation pattern is prone to catastrophic backtracking, the library's regex matcher should still
+    accept a long valid string and reject a long invalid one without hanging.
     """
     name = re.compile(r"^([-a-zA-Z0-9_]+[.]?)+\Z", re.ASCII)
     assert found(name, "a" * 253)
@@ -45,8 +45,8 @@ def test_matcher_avoids_exponential_backtracking() -> None:
 
 @pytest.mark.parametrize("pattern", [r"^a+\Z", r"(?i)(a)+", r"(a\b)+", r"(?i:a)(b)+"])
 def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
-    """When a CRD pattern has no repeated group such as `(ab)+`, or uses a feature such as `(?i)`, Python's `re` should
-    be used instead of the library's non-backtracking matcher.
+    """When a CRD's validation pattern is too simple to need our non-backtracking regex engine, or uses syntax that the
+    engine lacks, strings should be matched with Python's `re` instead.
     """
     assert compiled(re.compile(pattern, re.ASCII)) is None
     assert found(re.compile(pattern, re.ASCII), "aaaaaaaaaaaaaaab") is (

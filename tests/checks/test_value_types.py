@@ -99,8 +99,8 @@ def test_required_field_is_reported_only_if_its_parent_exists():
     ],
 )
 def test_path_through_a_list_suggests_a_wildcard(claims, meant):
-    """When `checks.quantity("spec.claims.disks.size")` finds that `claims` is a list of objects, its validation error
-    should suggest the path `spec.claims[*].disks.size`, instead of a kubectl patch that would replace the list.
+    """When a user configures validation for `spec.claims.disks.size` but `claims` is a list of objects, the validation
+    error should suggest the path `spec.claims[*].disks.size`.
     """
     (problem,) = problems(checks.quantity("spec.claims.disks.size"), {"claims": claims})
     assert problem.no_command.rpartition(" ")[2] == meant

@@ -156,7 +156,9 @@ async def test_skip_wait_for_delete_timeout_skips_a_stuck_pod(server: Simulation
 
 
 async def test_hung_request_is_retried_after_the_request_timeout(server: Simulation, cli: Cli) -> None:
-    """When a request hangs, it should be sent again after `--request-timeout`."""
+    """When the API server does not respond to a GET of a node, `kube-informer drain` should retry after
+    `--request-timeout` and complete the drain.
+    """
     server.faults.add(match("get", NODES), faults.NoAnswer(), times=3)
     assert ((await cli("drain", "n0", "n1", "--request-timeout=2")).code, server.elapsed < 10) == (0, True)
 
@@ -239,8 +241,8 @@ async def test_sigterm_before_the_drain_changes_nothing(server: Simulation, cli:
 
 
 def test_progress_of_many_nodes_fits_the_terminal() -> None:
-    """When 30 nodes with long names are drained in an 80-column terminal, the progress display should fit that width
-    and show the totals and the full text of each reason why pods remain, with failures first.
+    """When 30 nodes with long names are being drained, the progress display should fit an 80-column terminal by
+    grouping the nodes that are blocked for the same reason.
     """
     closed = "disruption budget web allows no disruption even with all its pods ready: add a replica or lower its minAvailable"
     names = [f"ip-10-0-{number}-142.eu-central-1.compute.internal" for number in range(30)]
@@ -430,8 +432,8 @@ async def test_invalid_arguments_are_rejected_before_any_request(
 
 
 async def test_blocked_drain_explains_itself_without_raw_escape_codes(server: Simulation, cli: Cli) -> None:
-    """When a webhook denies an eviction and RBAC forbids listing PDBs, `kube-informer drain` should report both
-    problems, without printing raw terminal escape codes from the webhook's message.
+    """When a webhook denies an eviction with a message that contains terminal escape codes, `kube-informer drain`
+    should print the message without letting those codes reach the terminal.
     """
     server.pod("n0")
     server.evictions.deny("\x1b[2Jwait")
@@ -509,8 +511,8 @@ async def test_dry_run_names_a_missing_node(server: Simulation, cli: Cli) -> Non
 
 @pytest.mark.parametrize(("mode", "code"), [("server", 1), ("client", 0)])
 async def test_failing_evictions_fail_a_server_dry_run(server: Simulation, cli: Cli, mode: str, code: int) -> None:
-    """When dry-run evictions get a 500, `kube-informer drain --dry-run=server` should print the error and exit with 1.
-    `--dry-run=client` sends the same requests, but should exit with 0 for compatibility with kubectl.
+    """When the API server responds to evictions with a 500, `kube-informer drain --dry-run=server` should print the
+    error and exit with 1. With `--dry-run=client`, it should exit with 0, as kubectl does.
     """
     server.pod("n0")
     server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "etcd is away"), times=None)

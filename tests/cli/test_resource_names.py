@@ -54,9 +54,9 @@ async def test_scope_comes_from_discovery(server: FakeApiServer) -> None:
         assert await resolve(api, "pods.v1") == PODS
 
 
-async def test_short_name_resolves_unless_it_is_another_full_name(server: FakeApiServer) -> None:
-    """When `resolve` gets a short name such as `np`, it should return the resource with that short name. If a CRD
-    declares `pods` as a short name, `pods` should still resolve to the core Pod resource.
+async def test_short_name_resolves_but_cannot_shadow_a_plural_name(server: FakeApiServer) -> None:
+    """When a CRD declares the short names `np` and `pods`, the CLI should resolve `np` to that CRD's resource, but
+    `pods` should still mean core Pods.
     """
     entry = {"kind": "NodePool", "namespaced": True, "verbs": ["list"], "shortNames": ["np", "pods"]}
     document(server, {"name": "nodepools", **entry})
@@ -66,8 +66,8 @@ async def test_short_name_resolves_unless_it_is_another_full_name(server: FakeAp
 
 
 async def test_full_name_costs_one_request(server: FakeApiServer) -> None:
-    """When `resolve` gets a fully qualified name (`plural.version.group`), it should send a single discovery request,
-    for that group and version.
+    """When the CLI looks up a fully qualified resource name (`plural.version.group`), it should send a single discovery
+    request, for that group and version.
     """
     async with server.api_client() as api:
         await resolve(api, str(NODEPOOLS))

@@ -111,9 +111,8 @@ def test_rule_is_appended_unless_it_is_redundant() -> None:
 
 
 def test_policy_admits_absent_null_and_unchanged_values() -> None:
-    """When the CLI generates a ValidatingAdmissionPolicy that rejects invalid quantities in given fields, the policy
-    should admit a field that is absent, null or unchanged by an update. It should validate every item of a list, and
-    match writes to the status subresource too.
+    """When the CLI generates a ValidatingAdmissionPolicy that requires a field to be a valid quantity, the policy
+    should still admit an object in which that field is absent, null or unchanged.
     """
     made = make(
         {"a": {"type": "array", "items": {"type": "object", "properties": {"b": TEXT | {"nullable": True}}}}},
@@ -218,8 +217,8 @@ def test_output_names_the_minimum_kubernetes_version(check: str, version: str) -
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_generated_cel_uses_only_functions_with_a_known_minimum_version(kind: str) -> None:
-    """When the CLI generates a CEL expression to validate a field, for example as a duration, the expression should
-    call only functions whose minimum Kubernetes version is recorded in `cel.FUNCTIONS`.
+    """When the CLI generates a CEL validation rule, every function in the rule should appear in our table of the
+    Kubernetes version that each CEL function requires.
     """
     called = set(re.findall(r"(\w+)\(", cel.expression("object", None, ["spec", None, "size"], kind)))
     assert called

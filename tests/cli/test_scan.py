@@ -148,8 +148,8 @@ MISSING = "(context fake) has no namespace"
 async def test_empty_result_hints_that_the_namespace_may_be_wrong(
     server: FakeApiServer, cli: Cli, command: str, options: tuple[str, ...], namespaces: str | None, said: str
 ) -> None:
-    """When the CLI finds no objects in a namespace, it should hint that the namespace may be wrong. It should skip the
-    hint if the user passed `-n` and it can confirm that the namespace exists.
+    """When `kube-informer scan` or `watch` finds no objects, the command should hint that the namespace may be wrong.
+    No hint is needed if `-n` names a namespace that is known to exist.
     """
     # `namespaces` is the existing namespace, "forbidden" if GETs are rejected, or None if Namespaces are not served.
     kind = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
@@ -462,8 +462,8 @@ async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServe
 
 
 async def test_print_rules_explains_why_no_rule_is_possible(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --print-rules` cannot turn any `--check` into a CEL rule, for example because the CRD lacks the field,
-    it should print a one-line error with the reason.
+    """When `kube-informer scan --print-rules` is asked for a CEL rule that validates a field as a duration, but the CRD
+    lacks that field or declares an incompatible type, the command should fail and say why.
     """
     server.create(CRDS, CRD)
     arguments = ("scan", "nodepools", "--print-rules", "--check")
@@ -533,9 +533,8 @@ async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, 
 
 
 async def test_fields_that_the_schema_cannot_validate_are_named(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --crd-schema` finds no invalid object, it should name the fields whose content the schema does not
-    constrain. It should suggest passing a controller's error message with `--error`, or a stricter CRD with
-    `--crd-file`.
+    """When `kube-informer scan` validates objects against their CRD's schema and finds nothing wrong, it should name
+    the fields that the schema does not constrain, because those could still hold invalid values.
     """
     server.create(CRDS, CRD)
     server.create(NODEPOOLS, pool("bad", "1"))
@@ -556,8 +555,8 @@ async def test_suggested_fix_asks_the_user_for_the_correct_values(server: FakeAp
 
 
 async def test_kubectl_edit_is_suggested_for_a_field_that_must_be_a_string(server: FakeApiServer, cli: Cli) -> None:
-    """When `kube-informer scan` finds a number in a field that must be a string, it should suggest fixing it with
-    `kubectl edit`. With `-o json`, which is meant for scripts, it should suggest `kubectl patch` instead.
+    """When `kube-informer scan` finds a number in a field that must be a string, it should suggest `kubectl edit`,
+    because a `kubectl patch` command that safely quotes any string would be too long to read.
     """
     server.create(NODEPOOLS, pool("bad", 5))
     arguments = ("scan", "nodepools", "-A", "--check", "string:spec.nodeDrainTimeout")
@@ -572,9 +571,8 @@ async def test_kubectl_edit_is_suggested_for_a_field_that_must_be_a_string(serve
 async def test_required_check_works_without_openapi(
     server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault
 ) -> None:
-    """When the request for the server's OpenAPI document hangs or is forbidden, `scan --check required:FIELD` should
-    still report a missing field within 10 s. The field's type is then unknown, so the report says only that "a value"
-    was expected.
+    """When `kube-informer scan` is asked to find objects that lack a required field, it should report them promptly
+    even if its request for the server's OpenAPI document hangs or is forbidden.
     """
     server.create(NODEPOOLS, pool("a", labels={"tier": "web"}))
     server.faults.add(match(when=lambda request: request.path.startswith("/openapi/")), fault)

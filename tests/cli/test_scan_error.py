@@ -213,9 +213,9 @@ async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApi
     assert (after.code, after.json["bad"]) == (0, [])
 
 
-async def test_valid_objects_are_not_blamed_for_any_sample_error(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` searches for the object that caused a decode error, but all objects are valid, it should
-    report none as invalid. The test tries each of this file's sample errors.
+async def test_valid_objects_are_not_blamed_for_a_decode_error(server: FakeApiServer, cli: Cli) -> None:
+    """When a user asks the CLI which object caused a controller's decode error, but every object in the cluster is
+    valid, the CLI should report none as invalid.
     """
     chance = random.Random(7)
     server.add_resource(SHOPS)
@@ -267,9 +267,8 @@ async def test_valid_objects_are_not_blamed_for_any_sample_error(server: FakeApi
 async def test_inconclusive_match_is_reported_as_possible(
     server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str
 ) -> None:
-    """When `scan --error` finds a value that could explain a decode error but might be valid, it should list the object
-    only as a possible cause and suggest no patch. For example, `1w` is wrong only if its field is meant to hold a Go
-    duration.
+    """When a user asks the CLI which object caused a controller's decode error and the evidence is inconclusive, the
+    CLI should list the suspect only as a possible cause, without suggesting a fix.
     """
     for number, spec in enumerate(specs):
         create(server, f"p{number}", spec)
@@ -282,8 +281,8 @@ async def test_inconclusive_match_is_reported_as_possible(
 
 
 async def test_error_without_an_exact_field_yields_only_a_possible_cause(server: FakeApiServer, cli: Cli) -> None:
-    """When the CLI searches for the object behind a Go unmarshal error that says only that `spec` contains an
-    unexpected number, it should label a matching object "possible" rather than invalid.
+    """When the CLI is asked to diagnose a Go unmarshal error about a number somewhere in `spec`, it should report an
+    object with a numeric `spec.tag` as a possible cause, not a certain one.
     """
     for number in range(3):
         create(server, f"good-{number}", {"profile": "demo"})
@@ -296,8 +295,8 @@ async def test_error_without_an_exact_field_yields_only_a_possible_cause(server:
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
-    """When the CLI searches for the NodePool behind an "expected an integer" decode error and two API groups define
-    NodePool, it should not blame the group whose CRD declares the failing field a string.
+    """When the CLI is asked to diagnose a controller's decode error about a NodePool, and two API groups define that
+    kind, it should use the CRD's field types to tell which group is meant.
     """
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
     server.add_resource(other)
@@ -313,8 +312,8 @@ async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApi
 async def test_progress_is_shown_only_on_a_terminal(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `scan --error` searches several resources for the cause of a decode error, it should show a progress line
-    only if stderr is a terminal, and erase that line at the end.
+    """When the CLI searches several resource types for an invalid object, it should show a progress line only if stderr
+    is a terminal, and erase that line at the end.
     """
     server.add_resource(SHOPS)
     assert "\r" not in (await cli("scan", "--error", WEEK)).err
@@ -322,11 +321,11 @@ async def test_progress_is_shown_only_on_a_terminal(
     assert "2 of 2: shops.v1.shop.test\r\x1b[Klooking at" in (await cli("scan", "--error", WEEK)).err
 
 
-async def test_each_error_of_a_log_on_stdin_is_searched(
+async def test_piped_log_with_two_errors_finds_both_invalid_objects(
     server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a log on stdin has decode errors about two kinds, `scan --error -` should print what it extracted from each
-    error, and search all namespaces for the objects that caused them.
+    """When a controller's log with two different decode errors is piped to `kube-informer scan --error -`, the command
+    should search all namespaces and find the object that caused each error.
     """
     server.add_resource(SHOPS)
     server.create(NODEPOOLS, pool("a", "1w", namespace="elsewhere"))
@@ -344,8 +343,8 @@ async def test_each_error_of_a_log_on_stdin_is_searched(
 
 
 async def test_incomplete_search_that_finds_nothing_exits_with_2(server: FakeApiServer, cli: Cli) -> None:
-    """When a log has so many different decode errors that the CLI investigates only some and finds no object to blame,
-    it should exit with 2 instead of reporting success.
+    """When `kube-informer scan --error` is given a controller's log with too many decode errors to investigate them
+    all, and finds no invalid object, it should exit with 2 instead of reporting success.
     """
     server.create(NODEPOOLS, pool("a", "1w"))
     log = "".join(f'{LIST}time: invalid duration "x{number}"\n' for number in range(MAX_ERRORS)) + LIST + WEEK
@@ -381,8 +380,8 @@ async def test_forbidden_resource_is_named_and_exits_with_2(server: FakeApiServe
 
 
 async def test_secret_values_are_not_printed(server: FakeApiServer, cli: Cli) -> None:
-    """When `scan --error` traces a decode error to one Secret, it should not print the data of other Secrets, although
-    it compares the same field across objects to decide which value is invalid.
+    """When the CLI searches Secrets for the one that caused a controller's decode error, it should not print the data
+    of the other Secrets.
     """
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
@@ -436,8 +435,8 @@ async def test_kind_of_an_unrelated_log_line_is_not_searched(server: FakeApiServ
 async def test_error_that_names_no_kind_yields_only_a_possible_cause(
     server: FakeApiServer, cli: Cli, schema: dict[str, str]
 ) -> None:
-    """When the CLI searches for the object behind a decode error that names no Kubernetes kind, it should label a
-    matching object "possible" rather than invalid, and print a command that confirms the suspicion.
+    """When the CLI is asked to diagnose an error that quotes the invalid duration "1w" but names no kind, it should
+    report an object containing "1w" as a possible cause, not a certain one.
     """
     server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
     for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():
@@ -466,8 +465,8 @@ async def test_unknown_kind_suggests_that_the_cluster_is_wrong(
 
 
 async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeApiServer, cli: Cli) -> None:
-    """When the CLI searches for the object behind an error about the invalid duration "1w" and finds an object whose
-    account name is "1w", it should label that object "possible" rather than invalid.
+    """When the CLI searches for the invalid duration "1w" from a controller's error, and finds it in a field that the
+    CRD describes as a name, it should report only a possible cause.
     """
     server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
     create(server, "a", {"account": "1w"})
@@ -476,9 +475,9 @@ async def test_field_documented_as_a_name_is_only_a_possible_match(server: FakeA
     assert (found.json["bad"], fields(found.json["possible"])) == ([], ["a spec.account"])
 
 
-async def test_named_resource_is_trusted_unless_the_log_names_another(server: FakeApiServer, cli: Cli) -> None:
-    """When a user runs `kube-informer scan nodepools --error LOG` to find the object behind a decode error, the command
-    should blame a matching NodePool, unless the error names another kind that the cluster serves.
+async def test_objects_are_not_blamed_for_an_error_about_another_served_kind(server: FakeApiServer, cli: Cli) -> None:
+    """When a user has the CLI search NodePools for the cause of a decode error, but the error names another kind in the
+    cluster, the CLI should say so instead of blaming a NodePool.
     """
     server.add_resource(SHOPS)
     create(server, "a", {"timeout": "1w"})
@@ -489,8 +488,8 @@ async def test_named_resource_is_trusted_unless_the_log_names_another(server: Fa
 
 
 async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
-    """When no object matches the decode error, `scan --error` should say what it did not search, such as built-in kinds
-    and other namespaces, and how to widen the search.
+    """When a user asks the CLI which object caused a controller's decode error and none is found, the CLI should say
+    what it did not search, such as other namespaces, and how to widen the search.
     """
     found = await cli("scan", "--error", WEEK, "-n", "clusters")
     assert found.code == 0
@@ -500,8 +499,8 @@ async def test_no_match_lists_what_was_not_searched(cli: Cli) -> None:
 
 
 async def test_python_client_error_gets_a_command_that_finds_the_object(server: FakeApiServer, cli: Cli) -> None:
-    """When the CLI is asked which object caused a Python client error about missing `containers`, it should say that it
-    cannot analyze that error, and print a `scan` command that finds pods without `spec.containers`.
+    """When a user asks the CLI which object caused the Python client's error about missing `containers`, the CLI should
+    point the user to a different command that finds pods without `spec.containers`.
     """
     server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
     said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error

@@ -51,8 +51,8 @@ async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], l
     ],
 )
 async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str) -> None:
-    """When `scan --error` is given a log entry whose decode error names no kind, it should take the kind from the rest
-    of the entry, such as `resource=shops`, and find the invalid object.
+    """When a user asks the CLI which object caused an error in a controller's log, the CLI should recognize the kind
+    even if it appears outside the error message, as in `resource=shops err=...`.
     """
     assert await scan(cli, log) == (["Shop"], ["shop spec.timeout"])
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
@@ -86,8 +86,8 @@ async def test_kind_is_not_guessed_from_unrelated_text_in_the_log(cli: Cli, log:
 )
 @pytest.mark.parametrize("order", [1, -1])
 async def test_same_error_for_two_kinds_searches_both(cli: Cli, other: str, order: int) -> None:
-    """When a controller log passed to `scan --error` repeats the same decode error for two custom resources, the
-    command should search both for invalid objects and report each object once.
+    """When the CLI is asked to diagnose a controller's log that repeats the same decode error for two different kinds,
+    it should find the invalid object of each kind and report it once.
     """
     kinds, bad = await scan(cli, "\n".join([f"INFO shops.shop.test: {FAILED}", other][::order] * 2))
     assert (sorted(map(str, kinds)), sorted(bad)) == (["NodePool", "Shop"], ["pool spec.timeout", "shop spec.timeout"])
@@ -139,8 +139,8 @@ async def test_resource_argument_overrides_a_kind_mentioned_in_the_log(cli: Cli)
 
 
 async def test_fully_qualified_kind_wins_over_an_ambiguous_one_in_the_log(server: FakeApiServer, cli: Cli) -> None:
-    """When two API groups define the same kind and only one log line about a decode error names the group, the CLI
-    should use that group to identify the invalid object.
+    """When `kube-informer scan` diagnoses a controller's log about a kind that exists in two API groups, it should pick
+    the group that the log names, even if another line omits the group.
     """
     server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
     log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
@@ -159,8 +159,8 @@ KOTLIN = (
 async def test_objects_without_the_missing_field_are_listed_as_possible_causes(
     server: FakeApiServer, cli: Cli, valid: int, placement: Any
 ) -> None:
-    """When `scan --error` is given an error from Java's Jackson library saying that `spec.placement.zones` is missing,
-    it should list the objects where that field is absent or null as possible causes.
+    """When a user asks the CLI which object caused a controller's error about a missing field, the CLI should list
+    every object in which that field is absent or null as a possible cause.
     """
     for number in range(valid):
         create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})
@@ -171,8 +171,8 @@ async def test_objects_without_the_missing_field_are_listed_as_possible_causes(
 
 
 async def test_missing_field_that_the_crd_requires_is_invalid(server: FakeApiServer, cli: Cli) -> None:
-    """When the CLI searches for the object behind a "missing field" decode error and the CRD requires that field, it
-    should report an object without the field as invalid, not merely as a possible cause.
+    """When a user asks the CLI which object caused a controller's "missing field" error, and the CRD requires that
+    field, the CLI should report an object without the field as definitely invalid.
     """
     zones = {"type": "array", "items": TEXT}
     server.create(
@@ -219,8 +219,8 @@ ZONES = {"type": "object", "properties": {"zones": TEXT}}
 async def test_field_unknown_to_the_cluster_suggests_an_outdated_crd(
     server: FakeApiServer, cli: Cli, log, arguments, schema, spec, older
 ) -> None:
-    """When a decode error reports a missing field, `scan --error` should say that the CRD may be older than the
-    controller only if neither the CRD's schema nor any object has that field.
+    """When the CLI is asked to diagnose a controller's "missing field" error, and neither the CRD nor any object has
+    that field, it should suggest that the CRD is older than the controller.
     """
     if schema is not None:
         server.create(CRDS, nodepools_crd(timeout=TEXT, **schema))

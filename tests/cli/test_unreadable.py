@@ -58,8 +58,8 @@ def named(output: str) -> list[str]:
 async def test_objects_that_break_the_list_are_all_named(
     cli: Cli, server: FakeApiServer, message: str, count: int, bad: int
 ) -> None:
-    """When a LIST fails because the API server cannot convert or decrypt some stored objects, `scan` should identify
-    exactly those objects, with at most about 30 read requests per object.
+    """When a LIST fails because the API server cannot convert or decrypt some stored objects, the command
+    `kube-informer scan` should name exactly those objects, using only a limited number of read requests.
     """
     keys = sorted(random.Random(count).sample(fill(server, count), bad))
     choke_on(server, keys, message)
@@ -121,8 +121,8 @@ async def test_scan_stops_retrying_when_a_storage_read_error_repeats(cli: Cli, s
 
 
 async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) -> None:
-    """When a LIST fails on an unconvertible object and RBAC forbids fetching objects individually to identify it,
-    `kube-informer scan` should stop searching and report the 403.
+    """When `kube-informer scan` fetches objects individually to find out which one makes a LIST fail, but RBAC forbids
+    `get`, the command should give up and report the 403.
     """
     server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
     choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)

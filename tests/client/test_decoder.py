@@ -179,7 +179,7 @@ def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, or
 @given(
     st.lists(st.sampled_from([custom("a"), b"{", b"}", b",", b"},", b'{"metadata":{', b"]}", b'"', b"1"]), max_size=8)
 )
-def test_malformed_list_is_rejected(parts: list[bytes]) -> None:
+def test_streaming_and_non_streaming_parsers_reject_the_same_lists(parts: list[bytes]) -> None:
     """When the `items` array of a LIST response is filled with random JSON fragments, the streaming decoder should
     raise ApiError if and only if the non-streaming parser rejects the response.
     """
@@ -212,11 +212,11 @@ def test_large_page_is_read_without_a_second_copy() -> None:
     [custom("a"), custom("a", data=1), builtin("a", **NESTED)],
     ids=["spec", "a member before kind", "a list inside"],
 )
-def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
+def test_invalid_item_does_not_break_or_slow_the_rest_of_the_list(
     item: bytes, style: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When one of 100 items in a LIST response is invalid JSON, the decoder should mark only that item as invalid. At
-    most a few items should need the slow fallback of counting brackets to find their end.
+    """When one of 100 items in a LIST response is invalid JSON, the decoder should mark only that item as invalid,
+    without switching to a slower parser for the rest of the list.
     """
     scanner = mock.Mock(wraps=brackets.Scanner)
     monkeypatch.setattr(brackets, "Scanner", scanner)
@@ -228,9 +228,9 @@ def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
     assert scanner.call_count <= 4
 
 
-def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the items of a LIST response do not all begin with the same JSON fields, the decoder should still find where
-    each item starts, and only rarely fall back to slow scanning.
+def test_items_that_begin_with_different_fields_are_split_efficiently(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the 100 items of a LIST response begin with varying JSON fields, the decoder should still separate them
+    correctly. It has a slower fallback parser, which it should need at most four times.
     """
     monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
     items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
@@ -259,9 +259,11 @@ def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes,
     ("form", "around"),
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
-def test_nesting_limit_is_exact_even_for_compact_json(form: bytes, around: int, beyond: int, lists: int) -> None:
-    """When an object's JSON is nested exactly as deep as the decoder's limit, the decoder should accept it. One more
-    level should make the object invalid, however compact the JSON is.
+def test_object_is_invalid_one_level_beyond_the_nesting_limit(
+    form: bytes, around: int, beyond: int, lists: int
+) -> None:
+    """When an object's JSON is nested exactly as deep as the decoder allows, the decoder should accept it. One more
+    level should make the object invalid.
     """
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
@@ -269,7 +271,9 @@ def test_nesting_limit_is_exact_even_for_compact_json(form: bytes, around: int, 
 
 
 @given(st.lists(st.tuples(st.integers(0, 700), st.booleans()), min_size=3, max_size=30), st.integers(1, 9_000))
-def test_items_of_mixed_sizes_are_split_on_the_fast_path(shapes: list[tuple[int, bool]], size: int) -> None:
+def test_list_items_of_mixed_sizes_do_not_need_the_slow_fallback_parser(
+    shapes: list[tuple[int, bool]], size: int
+) -> None:
     """When the items of a LIST response vary in size or contain nested lists, the decoder should separate them
     correctly without `brackets.Scanner`, its slow fallback for finding an item's end.
     """

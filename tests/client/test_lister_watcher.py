@@ -112,8 +112,8 @@ def short(events: list[Any]) -> list[Any]:
 async def test_list_options_become_query_parameters(
     server: FakeApiServer, api: Any, options: ListOptions, query: dict[str, str]
 ) -> None:
-    """When `ApiListerWatcher` sends a LIST, the query should contain only the list options and selectors, with no
-    `resourceVersionMatch`. A request with a continue token should omit `resourceVersion`.
+    """When a LIST is sent, the caller's limit, resourceVersion and selectors should become its query parameters. With a
+    continue token, resourceVersion should be left out, because the API server rejects that combination.
     """
     server.faults.add(LIST, faults.Answer(200, page()))
     await ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector="a=b,c", field_selector="x=y").list(options)
@@ -515,8 +515,8 @@ async def test_malformed_secret_event_leaks_no_values(
 
 
 async def test_delete_is_reported_despite_an_invalid_final_state(server: FakeApiServer, api: Any) -> None:
-    """When the object in a DELETED watch event is invalid JSON, `ApiListerWatcher` should still report the deletion,
-    but without the object's final state.
+    """When the object in a DELETED event has readable metadata but invalid JSON in its spec, the watch should still
+    report the deletion, without the object's final state.
     """
     sound, broken, latin = await watched(
         server,

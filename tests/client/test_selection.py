@@ -96,10 +96,9 @@ async def test_read_by_name_ignores_other_objects() -> None:
         ]
 
 
-async def test_invalid_object_is_quarantined_only_if_it_may_match() -> None:
-    """When an informer with the selector `app=web` receives objects that contain invalid UTF-8, it should report one
-    labelled `app=web` as invalid and ignore one labelled `app=db`. An object whose `app` label is corrupt might match,
-    so it should be reported too.
+async def test_corrupt_object_is_reported_only_if_it_may_match_the_selector() -> None:
+    """When an informer with a label selector receives a corrupt object, it should report the object as invalid, unless
+    the object's labels are readable and do not match the selector.
     """
     objects = [widget("a", spec="?"), widget("b", app="db", spec="?"), widget("c", app="?")]
     events = [event("ADDED", one).replace(b"?", b"\xff") for one in objects]
@@ -161,9 +160,11 @@ async def test_status_without_a_kind_still_triggers_a_relist(line: bytes) -> Non
     ("labels", "stays"),
     [({"app": None}, True), ({"app": 1, "b": "c"}, True), ("app", True), ({"b": "c", "ap": 1}, False)],
 )
-async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: str, *, stays: bool) -> None:
-    """When the label selector is `app` and an update makes that label malformed (null or a number), the informer should
-    trust the server's filtering and keep the object.
+async def test_object_is_kept_if_a_label_used_by_the_selector_is_malformed(
+    labels: object, spec: str, *, stays: bool
+) -> None:
+    """When an informer watches only objects that have an `app` label, and an update sets that label to null or a
+    number, the informer should trust the server's filtering and keep the object.
     """
     changed = widget(spec=spec)
     changed["metadata"]["labels"] = labels
@@ -174,8 +175,8 @@ async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: 
 
 @pytest.mark.parametrize("spec", ["good", "?"])
 async def test_object_that_loses_all_labels_is_removed(spec: str) -> None:
-    """When an informer selects on the label `app` and a MODIFIED event shows an object without any labels, the informer
-    should remove that object from its cache, even if the event contains invalid UTF-8.
+    """When an informer has a label selector and a MODIFIED event shows that an object has lost all its labels, the
+    informer should remove that object from its cache.
     """
     changed = widget(spec=spec)
     del changed["metadata"]["labels"]
@@ -243,11 +244,11 @@ async def test_results_are_kept_if_none_has_the_selected_label(
 
 
 @pytest.mark.parametrize(("resource", "cached"), [(WIDGETS, 1), (Resource("", "v1", "pods", kind="Pod"), 0)], ids=str)
-async def test_list_without_the_selected_label_is_cached_only_for_custom_kinds(
+async def test_servers_label_filtering_is_trusted_except_for_built_in_kinds(
     resource: Resource, cached: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a LIST with the label selector `q=x` returns only objects without that label, the informer should drop Pods
-    but keep objects of a custom kind, whose aggregated API server may interpret selectors differently.
+    """When no object in a LIST response has the requested label, the informer should cache the objects anyway, unless
+    they are of a built-in kind. Aggregated APIs may interpret label selectors differently.
     """
     async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), page(A), times=None)

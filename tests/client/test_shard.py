@@ -88,8 +88,8 @@ def test_from_hostname_uses_the_statefulset_ordinal(monkeypatch: pytest.MonkeyPa
 
 
 async def test_shards_filter_locally_if_the_server_does_not() -> None:
-    """When the server ignores the `shardSelector` query parameter, ApiListerWatcher should filter on the client, so
-    that each listed object and each watch event reaches exactly one of three shards.
+    """When three replicas each ask for their own shard of a resource but the server sends every object, each replica
+    should filter locally, so that every object reaches exactly one replica.
     """
     seen: Counter[str] = Counter()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
@@ -157,9 +157,7 @@ def test_fast_uid_read_handles_api_server_output(obj: str) -> None:
 
 @given(st.sampled_from(list(HOSTILE.values())), st.integers(0, 50))
 def test_fast_uid_read_never_raises(data: bytes, start: int) -> None:
-    """When `read_uid_fast` looks for an object's UID in a malformed watch event, it should return a string instead of
-    raising.
-    """
+    """When a watch event is malformed, extracting the object's UID from its raw bytes should never raise an exception."""
     assert isinstance(read_uid_fast(data, start, len(data)), str)
 
 
@@ -200,9 +198,9 @@ async def test_sharded_informer_loses_no_update_when_a_busy_watch_ends(end: End)
                     await informer.wait_until(key, lambda obj, turn=turn: obj["spec"].get("turn") == turn, timeout=60)
 
 
-async def test_events_of_other_shards_do_not_hold_up_a_sharded_watch() -> None:
-    """When objects are sharded across replicas but the server sends events for all of them, a replica's watch should
-    still deliver an event for its shard within a few hundredths of a second.
+async def test_sharded_watch_delivers_its_own_events_promptly() -> None:
+    """When a replica watches only its own shard of a resource and has just discarded events for other shards, the next
+    event for its own shard should still arrive within 30 ms.
     """
     clock = asyncio.get_running_loop().time
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:

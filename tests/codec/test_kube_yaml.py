@@ -92,8 +92,10 @@ def test_load_ignores_invalid_yaml_after_the_first_document(first: str, notes: s
         kube_yaml.load_all(f"{first}\n{notes}")
 
 
-def test_load_rejects_a_document_that_indentation_cuts_short() -> None:
-    """When only the first line of a YAML file is indented, `load` should raise instead of dropping the other lines."""
+def test_yaml_with_only_its_first_line_indented_is_rejected() -> None:
+    """When only the first line of a YAML mapping is indented, our YAML parser should raise a ValueError that points to
+    the second line.
+    """
     with pytest.raises(ValueError, match=r"^line 2, column 1"):
         kube_yaml.load(" a: 1\nb: 2\n")
 

@@ -258,8 +258,10 @@ async def test_relist_after_410_delivers_ordinary_changes(source: FakeListerWatc
 )
 @pytest.mark.upstream("thread_safe_store_test.go: ThreadSafeStoreRV (4)", verdict="same")
 @pytest.mark.parametrize("decoded", [False, True])
-async def test_store_has_the_version_of_the_last_change(source: FakeListerWatcher, decoded: bool) -> None:
-    """When objects are added, updated, deleted and listed, the store's version should be that of the last change."""
+async def test_cache_tracks_the_last_resource_version_received(source: FakeListerWatcher, decoded: bool) -> None:
+    """When the informer receives a watch event, a bookmark or a LIST response, it should record the resourceVersion in
+    that message as the one that its cache has reached.
+    """
     used = DegradedListerWatcher(source, decode=lambda obj: len(obj.raw)) if decoded else source
     source.create("a")
     async with running_informer(used) as (informer, _):
@@ -474,7 +476,7 @@ async def test_factory_shares_equal_informers(server: FakeApiServer) -> None:
     "dynamicinformer, metadatainformer: informer_test.go: streaming list, unsupported", verdict="same"
 )
 @pytest.mark.parametrize("served", ["unmarked", "marked", "refused"])
-async def test_informer_syncs_however_the_server_streams(server: FakeApiServer, served: str) -> None:
+async def test_informer_syncs_whether_or_not_the_server_supports_watchlist(server: FakeApiServer, served: str) -> None:
     """When the informer requests a streaming list (WatchList) of an empty resource, it should sync whether the server
     supports the request, rejects it, or never sends the initial-events-end bookmark.
     """

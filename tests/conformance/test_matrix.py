@@ -22,9 +22,9 @@ def test_the_page_is_up_to_date() -> None:
     assert PAGE.read_text() == page(rows(), marks())
 
 
-def test_parsed_marks_equal_those_that_pytest_collects(request: pytest.FixtureRequest) -> None:
-    """When pytest collects a test with `@pytest.mark.upstream`, the generator of the conformance page should find the
-    same mark by parsing the test's source.
+def test_docs_generator_finds_every_upstream_mark_that_pytest_collects(request: pytest.FixtureRequest) -> None:
+    """When tests name their client-go counterparts with `@pytest.mark.upstream`, our documentation generator should
+    find every such mark that pytest sees, although the generator only parses the source files.
     """
     read = {(mark.test, mark.row, mark.verdict, mark.reason) for mark in marks()}
     collected = {
@@ -85,9 +85,9 @@ def test_malformed_mark_names_its_test(decorator: str, said: str) -> None:
     assert "f.py::test_x" in str(caught.value)
 
 
-def test_marks_are_parsed_with_all_arguments() -> None:
-    """When `read_marks` parses a test with `@pytest.mark.upstream`, it should return the decorator's arguments, the
-    test's name, and whether the test is skipped.
+def test_upstream_mark_arguments_are_parsed_from_a_tests_source() -> None:
+    """When a test names its client-go counterpart with `@pytest.mark.upstream`, our documentation generator should
+    extract the mark's arguments, the test's name, and whether the test is skipped.
     """
     source = (
         "@pytest.mark.skip\n@pytest.mark.upstream('a: b', verdict='stricter', reason='more')\nasync def test_x(): ..."

@@ -151,8 +151,8 @@ async def test_pending_change_is_delivered_before_a_relisted_state(source: FakeL
     reason="not always but past `max_backlog`: until then a handler gets every state",
 )
 async def test_overloaded_handler_receives_only_the_newest_state(source: FakeListerWatcher) -> None:
-    """When more than `max_backlog` changes are pending for a slow handler, the informer should merge each object's
-    changes into one with the newest state, at the queue position of the first.
+    """When a slow handler falls more than `max_backlog` events behind, the informer should coalesce each object's
+    queued events into one with the newest state. Each object should keep its place in the queue.
     """
     async with slowly(source, max_backlog=1) as slow:
         source.create("foo", 10)

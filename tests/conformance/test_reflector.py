@@ -104,7 +104,7 @@ async def test_informer_stopped_at_once_sends_nothing() -> None:
 @pytest.mark.upstream("reflector_test.go: HandleWatchStoppedBefore / After", verdict="same")
 @pytest.mark.parametrize("seconds", [0.0, 0.01, 100.0])
 async def test_stop_closes_a_silent_watch(seconds: float) -> None:
-    """When the informer stops during a silent watch, it should have opened and closed exactly one watch."""
+    """When the informer is stopped while its watch is idle, it should close that watch and not open another."""
     source = Scripted()
     async with running_informer(source):
         await asyncio.sleep(seconds)
@@ -113,8 +113,10 @@ async def test_stop_closes_a_silent_watch(seconds: float) -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: StopWatch", verdict="same")
-async def test_nothing_is_read_after_the_stop() -> None:
-    """When the informer stops while events are pending, it should deliver none of them."""
+async def test_no_event_is_delivered_after_the_informer_stops() -> None:
+    """When the informer is stopped while its watch still has an event to come, that event should never reach the
+    handlers.
+    """
     source = Scripted(watches=[[pod("a", "2"), 1.0, pod("b", "3"), SILENCE]])
     async with running_informer(source) as (_, delivered):
         pass
@@ -189,9 +191,9 @@ async def test_empty_watches_count_as_failures(seconds: float) -> None:
     verdict="different",
     reason="the kind is not judged (items of built-in kinds carry none, kubernetes#3030) unless `decode` or a check does; then the object is withheld and the version moves on, while upstream leaves it out without moving",
 )
-async def test_events_change_the_store() -> None:
-    """When a watch of Pods delivers a delete, an update, an add and a stray Service, the informer should apply all but
-    the Service. It should then continue from the last event's resource version, not from the highest.
+async def test_watch_events_update_the_cache_except_for_an_invalid_object() -> None:
+    """When a watch of Pods delivers a stray Service that fails to decode, the informer should report it as invalid and
+    still apply the Pod events that follow.
     """
 
     def decode(obj: KubeObject) -> KubeObject:
@@ -577,9 +579,9 @@ async def test_objects_of_a_page_are_freed_one_by_one() -> None:
     reason="each object is decoded once, not once for the temporary store and once more for the real one",
 )
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: transformer", verdict="same")
-async def test_decode_is_called_once_for_each_object() -> None:
-    """When objects arrive in a streaming list or a watch, the informer should call the user's `decode` function once
-    for each. A relist should decode the listed objects again, but not a cached object that has since been deleted.
+async def test_decode_is_called_once_each_time_an_object_is_received() -> None:
+    """When a user supplies a `decode` function, like a transform in client-go, the informer should call it exactly once
+    each time the server sends an object in a list or watch.
     """
     decoded: list[str] = []
 

@@ -476,8 +476,8 @@ async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatc
 
 @pytest.mark.upstream("util/workqueue: *_test.go: queue: GarbageCollection", verdict="same")
 async def test_deleted_object_is_freed_after_it_is_handled() -> None:
-    """When handlers have processed an object's deletion, the informer should let Python free that object. The test
-    sends one more event first, because a local variable may still refer to the most recent event.
+    """When handlers have processed an object's deletion and moved on to the next event, the informer should hold no
+    reference to the deleted object, so that Python can free it.
     """
 
     class Value:

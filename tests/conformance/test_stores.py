@@ -188,9 +188,9 @@ async def test_reader_cannot_modify_what_others_see(source: FakeListerWatcher) -
     verdict="different",
     reason="no overlay of one's own writes, which then has to be reconciled with the cache: `wait_for_version` waits until the cache itself has the write",
 )
-async def test_wait_for_version_reads_the_callers_write(source: FakeListerWatcher) -> None:
-    """When a client passes the resource version of its own write to `wait_for_version`, the lister should then return
-    that state or a newer one, or raise NotFoundError if the object has since been deleted.
+async def test_lister_is_not_stale_after_wait_for_version(source: FakeListerWatcher) -> None:
+    """When a caller writes an object and passes the resulting resourceVersion to `wait_for_version`, the lister should
+    afterwards reflect that write or a later change, never an older state.
     """
     async with running_informer(source) as (informer, _):
 

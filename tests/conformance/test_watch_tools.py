@@ -82,7 +82,9 @@ def _status(code: int, reason: str = "") -> dict[str, object]:
     ],
 )
 async def test_failed_watch_resumes_without_duplicates(server: FakeApiServer, trouble: Fault, lists: int) -> None:
-    """When a watch fails twice, it should resume from the last version, and deliver no event twice."""
+    """When two watch requests fail in a row, the informer should recover and deliver every event exactly once,
+    including an event that occurred during the failures.
+    """
     server.create(PODS, {"metadata": {"name": "before"}})
     server.faults.add(match("watch", PODS), trouble, times=2)
     async with (

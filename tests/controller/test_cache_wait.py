@@ -53,7 +53,7 @@ async def seconds_waited(server, resource, write, **options):
     ],
     ids=str,
 )
-async def test_create_is_awaited_if_the_field_selector_matches(server, options, expected):
+async def test_next_reconcile_waits_only_for_a_pod_that_the_informer_will_see(server, options, expected):
     """When a reconcile creates a pod while the watch lags, the next reconcile should wait for the pod to be cached only
     if the pod matches the informer's field selector, label selector and namespaces.
     """
@@ -62,8 +62,8 @@ async def test_create_is_awaited_if_the_field_selector_matches(server, options, 
 
 
 async def test_reconcile_does_not_wait_for_a_cache_filtered_by_a_computed_field(server):
-    """When a reconcile creates a Job and the Job informer selects on the server-computed field `status.successful`, the
-    next reconcile should not wait for that Job to be cached. The Job may never match the selector.
+    """When a reconcile creates a Job, the next reconcile normally waits until the Job is cached. It should not wait if
+    the informer filters on the server-computed field `status.successful`, because the Job may never match.
     """
     server.add_resource(JOBS)
     job = {"metadata": POD["metadata"]}
@@ -77,9 +77,8 @@ async def test_reconcile_does_not_wait_for_a_cache_filtered_by_a_computed_field(
 
 @pytest.mark.parametrize("finalizers", [[], ["example.test/other"]], ids=["gone", "terminating"])
 async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(server, finalizers):
-    """When a reconcile deletes an object, the next reconcile should wait just until the informer has seen the deletion.
-    This should work even if a `decode` function reduces each cached object to its name, dropping the UID and
-    deletionTimestamp.
+    """When a reconcile deletes an object, the next reconcile should wait until the informer has seen the deletion, even
+    if the informer is configured to cache only the names of objects.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop", finalizers=finalizers))
 
@@ -100,8 +99,8 @@ async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(s
     ids=str,
 )
 async def test_next_reconcile_waits_for_a_v1pod_whose_metadata_matches_the_selector(server, options, expected):
-    """When a reconcile creates a pod through `CoreV1Api` and reports that write with `Context.wrote`, the next
-    reconcile should wait for the pod to be cached only if its metadata alone satisfies a pod informer's selector.
+    """When a reconcile creates a pod through `CoreV1Api` and reports it with `Context.wrote`, the next reconcile should
+    wait until the pod is cached, provided that an informer selects the pod by name or label.
     """
     server.add_resource(PODS)
 

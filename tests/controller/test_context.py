@@ -89,8 +89,8 @@ async def test_concurrently_added_condition_is_kept(server: FakeApiServer, known
     assert {one["type"]: one["status"] for one in conditions} == {"Paid": "True", "Ready": "True"}
 
 
-async def test_status_and_spec_patches_work_with_a_metadata_only_cache(server: FakeApiServer) -> None:
-    """When a controller caches only object metadata, its status and spec patches should still work correctly. For
+async def test_patches_keep_other_fields_if_only_metadata_is_cached(server: FakeApiServer) -> None:
+    """When a controller caches only metadata, its status and spec patches should change just the requested fields. For
     example, setting the Ready condition should not erase another client's condition.
     """
     foreign = {"type": "Paid", "status": "True", "reason": "Card"}
@@ -116,8 +116,8 @@ async def test_status_and_spec_patches_work_with_a_metadata_only_cache(server: F
 
 
 async def test_finalizer_can_patch_the_status_of_an_invalid_confidential_object(server: FakeApiServer) -> None:
-    """When an object of a confidential, Secret-like resource fails the informer's validation and is then deleted, its
-    finalizer should still be able to patch the status. Otherwise the object would be stuck in Terminating.
+    """When a finalizer patches the status of an object that fails the informer's validation, the object's deletion
+    should still complete, even if the library keeps its contents confidential, as it does for Secrets.
     """
     secret = evolve(WEBSITES, sensitive=True)
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"]}
@@ -140,8 +140,8 @@ async def test_finalizer_can_patch_the_status_of_an_invalid_confidential_object(
 
 
 async def test_observed_generation_is_the_one_that_was_reconciled(server: FakeApiServer) -> None:
-    """When the spec moves to generation 2 while generation 1 is being reconciled, `Context.patch_status` should set a
-    condition's observedGeneration to 1, even if an earlier patch has returned generation 2.
+    """When a user edits the spec during a reconcile, `Context.patch_status` should set a condition's observedGeneration
+    to the generation that the reconcile started with, not to the new one.
     """
     server.create(WEBSITES, website())
 
@@ -232,8 +232,8 @@ async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeAp
 
 
 async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer) -> None:
-    """When `Context.patch_status` keeps getting a 429 with Retry-After, it should wait and retry until the write times
-    out. Meanwhile its worker should start no other reconcile.
+    """When `Context.patch_status` keeps getting a 429 with Retry-After, it should keep retrying at the requested
+    interval, and fail the reconcile only once the write times out.
     """
     for name in "abcdefgh":
         server.create(WEBSITES, website(name))
@@ -425,9 +425,9 @@ async def test_missing_kind_is_discovered_once(server: FakeApiServer) -> None:
     assert len(server.objects(CONFIG_MAPS)) == 2
 
 
-async def test_next_reconcile_sees_a_write_reported_with_wrote(server: FakeApiServer) -> None:
-    """When a reconcile writes with a client of its own and passes the response to `Context.wrote`, the next reconcile
-    should see that write.
+async def test_next_reconcile_sees_a_write_made_with_another_client(server: FakeApiServer) -> None:
+    """When a reconcile patches an object with a separate API client and tells the controller so by calling
+    `Context.wrote`, the next reconcile should receive the patched object.
     """
     server.create(WEBSITES, website())
     seen: list[Any] = []

@@ -135,7 +135,9 @@ async def test_error_type_decides_the_retry_and_log_level(
 async def test_success_after_failures_logs_their_count(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, failures: int, text: str
 ) -> None:
-    """When a reconcile succeeds after failures, it should log how many there were."""
+    """When an object's reconcile succeeds after earlier attempts failed, the controller should log the number of
+    failures, as in "shop/a succeeded after 2 failures".
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
 
@@ -298,7 +300,7 @@ async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -
     assert (owner["kind"], owner["name"], owner["controller"]) == ("Website", "a", True)
 
 
-async def test_watches_reconciles_the_old_and_new_target_of_a_reference(
+async def test_old_and_new_target_are_reconciled_when_a_reference_changes(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a controller watches ConfigMaps that refer to its objects, and a ConfigMap's reference changes from object
@@ -461,7 +463,7 @@ async def test_controllers_waiting_for_a_cache_log_one_message_per_five_minutes(
 
 
 @pytest.mark.parametrize("namespace", ["", ["shop", "web"]], ids=["one", "several"])
-async def test_unseen_write_reopens_a_dead_watch(
+async def test_stalled_watch_is_reopened_if_a_write_does_not_reach_the_cache(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, namespace: Any
 ) -> None:
     """When a reconcile's write does not reach the cache because the watch has silently stalled, the watch should be
@@ -608,9 +610,8 @@ async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServ
 async def test_errors_in_an_update_filter_or_a_watch_mapping_are_logged(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the user's update filter (`changed=`) raises, the controller should log the error and reconcile the object
-    anyway. It should also log an invalid result from the user's function that maps a watched ConfigMap to the objects
-    to reconcile.
+    """When a user's callback for filtering updates or for mapping events to reconcile requests fails, the controller
+    should log which callback failed and for which object.
     """
     server.create(WEBSITES, website())
 
@@ -671,9 +672,9 @@ async def test_mapping_that_returns_a_string_is_reported(
     assert "must return a list of keys, such as [key], not a string" in caplog.text
 
 
-async def test_on_deleted_is_called_once_for_a_kind_that_owns_itself(server: FakeApiServer) -> None:
-    """When a controller's own informer is also passed to `owns` and `watches`, deleting an object should call the
-    `on_deleted` callback only once.
+async def test_delete_callback_runs_once_if_a_kind_is_watched_in_several_ways(server: FakeApiServer) -> None:
+    """When a controller watches the same kind as its primary resource, as an owned resource and as a related resource,
+    deleting an object should call the user's `on_deleted` callback only once.
     """
     server.create(WEBSITES, website())
     gone: list[str] = []
@@ -775,8 +776,8 @@ async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: 
 async def test_cleanup_is_repeated_only_if_the_delete_event_is_lost(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
 ) -> None:
-    """When a finalized object lingers in the cache because its DELETED event is late, the controller should not repeat
-    the finalizer's cleanup. Only an event that is lost altogether should cause a second cleanup.
+    """When a finalizer's cleanup has finished and the object is gone, the controller should wait for the DELETED event
+    instead of cleaning up again. If that wait times out, the cleanup should run once more.
     """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", WEBSITES), faults.Drip(1000, chunk=10_000))
@@ -860,8 +861,8 @@ async def test_terminating_object_is_ignored_after_its_cleanup(server: FakeApiSe
 
 
 async def test_resync_triggers_a_reconcile_despite_the_update_filter(server: FakeApiServer) -> None:
-    """When the informer resyncs, the controller should reconcile the object, although the update filter `changed` sees
-    no difference.
+    """When a controller filters out updates that leave an object's spec unchanged, it should still reconcile that
+    object at every periodic resync.
     """
     server.create(WEBSITES, website())
     runs = Runs()
@@ -894,9 +895,9 @@ async def test_write_that_no_informer_selects_is_not_awaited(
     assert caplog.text == ""
 
 
-async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -> None:
-    """When an informer watches two namespaces and a reconcile writes in one, the idle namespace should not delay the
-    next reconcile. The controller waits for its writes to be cached, but only in the namespace that it wrote to.
+async def test_idle_namespace_does_not_delay_the_reconcile_after_a_write(server: FakeApiServer) -> None:
+    """When a controller waits for its last write to reach the cache before reconciling again, it should wait only for
+    the namespace that it wrote to, not for a second, idle namespace.
     """
     server.create(WEBSITES, website())
 
@@ -937,8 +938,8 @@ async def test_reconciles_continue_if_a_namespace_is_unwatched_right_after_a_wri
 
 
 async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeApiServer) -> None:
-    """When the API server comes back after a ten-minute outage, the controller should reconcile the changes that it
-    missed within 90 s.
+    """When objects change during a ten-minute API server outage, the controller should catch up within 90 s of the
+    server's return.
     """
     server.create(WEBSITES, website())
     async with operating(server, publish, owns_config_maps):
@@ -952,9 +953,9 @@ async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeAp
         assert len(server.objects(CONFIG_MAPS)) == 2
 
 
-async def test_object_quarantined_during_its_cleanup_is_finalized(server: FakeApiServer) -> None:
-    """When an object becomes invalid while its finalizer's cleanup function runs, the function should be called again
-    with a `QuarantinedObject` (the stand-in for an invalid object), and the deletion should complete.
+async def test_object_that_becomes_invalid_during_its_cleanup_is_still_deleted(server: FakeApiServer) -> None:
+    """When a terminating object's spec is changed to an invalid value during its finalizer's cleanup, the controller
+    should rerun the cleanup for the changed object, and the deletion should complete.
     """
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
@@ -1010,8 +1011,8 @@ async def test_only_a_repeated_conflict_is_logged_as_an_error(
 
 
 async def test_gauges_add_up_managers_of_the_same_name(server: FakeApiServer) -> None:
-    """When two `Manager` instances share a name and a Prometheus registry, `informer_workers` and `informer_leader`
-    should show the sum over the managers that are still running.
+    """When two controller managers share a name and a Prometheus registry, their gauges should add up instead of
+    overwriting each other. For example, 3 workers and 5 workers should be reported as 8.
     """
     registry = CollectorRegistry()
     shared = {"options": InformerOptions(registry=registry)}

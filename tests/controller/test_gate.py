@@ -57,8 +57,8 @@ async def test_unsynced_namespace_blocks_only_its_own_keys(
 @pytest.mark.long
 @pytest.mark.parametrize("why", ["handler", "cluster-scoped", "unnamed", "every namespace"])
 async def test_manager_does_not_become_leader_until_a_required_cache_syncs(server: FakeApiServer, why: str) -> None:
-    """When a manager's only controller may need a ConfigMap cache for every reconcile, but RBAC keeps that cache from
-    syncing, the manager should neither become the leader nor reconcile until access is granted.
+    """When a manager's only controller depends on a ConfigMap cache that cannot sync for lack of RBAC permissions, the
+    manager should neither become the leader nor start reconciling until access is granted.
     """
     server.add_resource(TENANTS)
     server.create(TENANTS, {"metadata": {"name": "t"}})
@@ -101,8 +101,8 @@ async def test_forbidden_informer_blocks_only_its_own_controller(
 
 
 async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server: FakeApiServer) -> None:
-    """When a cache has synced namespace "a" but not "b", and a function lists that cache to map a ConfigMap event to
-    reconcile requests, the object in "a" should still be reconciled.
+    """When a ConfigMap event cannot be mapped to reconcile requests because one namespace has not synced, the
+    controller should reconcile its objects in the synced namespace instead of dropping the event.
     """
     server.forbid(WEBSITES, namespace="b")
     runs = Calls()

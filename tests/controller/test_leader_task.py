@@ -41,8 +41,8 @@ async def test_task_starts_after_the_sync_and_is_not_restarted_if_it_returns(ser
 
 
 async def test_failed_task_is_restarted_with_backoff(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function registered with `Manager.task` keeps failing, it should be restarted with exponential backoff and
-    log only one traceback. A failure after a healthy hour should count as the first again.
+    """When a background task registered with `Manager.task` keeps failing, the manager should restart it with
+    exponential backoff. The backoff should be reset if the task then runs for an hour without failing.
     """
     clock, starts = asyncio.get_running_loop().time, []
     errors = [OSError("a"), asyncio.CancelledError(), OSError("c"), RetryError("d", delay=30), OSError("after an hour")]
@@ -86,9 +86,9 @@ async def test_task_exits_before_the_lease_is_released(server: FakeApiServer) ->
     assert not holder(server)
 
 
-async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
-    """When a background task registered with `Manager.task` calls `Manager.stop()`, the manager should release its
-    leader election Lease promptly, instead of waiting for its shutdown timeout.
+async def test_manager_stopped_by_its_own_task_releases_the_lease_promptly(server: FakeApiServer) -> None:
+    """When one of a manager's own background tasks calls `Manager.stop()`, the manager should release its leader
+    election Lease promptly, instead of getting stuck waiting for that task.
     """
     async with managing(server.api_client(), elect=True) as manager:
         manager.task(manager.stop)
@@ -100,8 +100,8 @@ async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
 async def test_task_must_be_a_coroutine_function_without_arguments(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a function that requires an argument is registered as a background task, `Manager.task` should raise
-    TypeError. A synchronous function should be called only once, with a log message that recommends `async def`.
+    """When `Manager.task` is given an unsuitable function to run in the background, it should report the mistake: a
+    TypeError if the function requires an argument, or a log message if it is not async.
     """
     calls: list[int] = []
     async with managing(server.api_client()) as manager:

@@ -76,7 +76,9 @@ async def test_new_leader_relists_before_reconciling(server: FakeApiServer) -> N
 async def test_new_leader_uses_its_cache_if_the_relist_fails(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a new leader cannot relist, it should log a warning and reconcile from its cache."""
+    """When a new leader relists to catch up with the previous leader's writes, but the list keeps failing, the new
+    leader should log a warning and reconcile from its existing cache.
+    """
     holder = {"holderIdentity": "other", "leaseDurationSeconds": 15, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": holder})
     server.create(WEBSITES, website())
@@ -445,7 +447,9 @@ async def test_custom_elector_chooses_the_lease(server: FakeApiServer) -> None:
 
 @pytest.mark.parametrize("elected", [True, False])
 async def test_unsynced_manager_takes_no_lease_and_stops_at_once(server: FakeApiServer, elected: bool) -> None:
-    """When a manager cannot sync, it should not acquire the Lease, and should stop without delay."""
+    """When a controller manager's informer cache cannot sync, the manager should not acquire the leader election Lease,
+    and a call to `Manager.stop()` should still return promptly.
+    """
     server.forbid(WEBSITES)
     async with operating(server, nothing, manager={"leader_election": elected, "on_fatal": pytest.fail}) as (
         manager,
@@ -858,7 +862,9 @@ async def test_reconcile_can_stop_its_manager(server: FakeApiServer) -> None:
 
 
 async def test_run_raises_the_error_of_a_crashed_worker(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a worker fails with an internal error, `run` should raise that error."""
+    """When one of a controller's reconcile workers crashes because of a bug in the work queue, `Manager.run` should
+    raise that exception instead of carrying on without the worker.
+    """
     server.create(WEBSITES, website())
 
     def broken(*_: object) -> None:
@@ -873,7 +879,7 @@ async def test_run_raises_the_error_of_a_crashed_worker(server: FakeApiServer, m
     assert server.open_watches() == 0
 
 
-async def test_probes_are_served_to_the_end(server: FakeApiServer, unused_tcp_port: int) -> None:
+async def test_liveness_probe_succeeds_during_graceful_shutdown(server: FakeApiServer, unused_tcp_port: int) -> None:
     """When a `Manager` is shutting down and still waiting for a reconcile to finish, it should keep responding to
     `/livez` with 200.
     """

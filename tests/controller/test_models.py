@@ -156,7 +156,7 @@ async def story(typed: bool, selector: str) -> tuple[list[str], list[str]]:
 
 
 @pytest.mark.parametrize("selector", ["", "!out"])
-async def test_model_changes_neither_calls_nor_requests(selector: str) -> None:
+async def test_operator_behaves_the_same_with_typed_and_untyped_objects(selector: str) -> None:
     """When the same operator runs with and without `model=` (typed objects), its callbacks should be called in the same
     order, and it should send the same requests.
     """
@@ -218,8 +218,8 @@ async def test_context_object_raises_for_a_quarantined_object(server: FakeApiSer
 
 
 async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: FakeApiServer) -> None:
-    """When a model class accepted an object at caching time but would reject it now, as an expiry check might, the
-    object should still be reconciled, using a copy of the cached instance.
+    """When objects are decoded into a user's attrs class whose validation depends on the time, an object that is
+    already cached should still be reconciled, even if it would now fail that validation.
     """
     server.create(WEBSITES, website())
     expired, seen = False, []
@@ -320,7 +320,7 @@ async def test_typed_spec_is_written_with_its_original_json_keys(
     assert caplog.text == ""
 
 
-async def test_separate_status_class_is_written_with_camel_case_and_go_durations(server: FakeApiServer) -> None:
+async def test_typed_status_is_written_with_camel_case_and_go_durations(server: FakeApiServer) -> None:
     """When a controller that uses typed objects passes an attrs instance to `Context.patch_status`, the status should
     follow Kubernetes' JSON conventions: `ready_replicas` becomes `readyReplicas`, and a one-hour timedelta becomes
     "1h0m0s".

@@ -62,7 +62,9 @@ async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, 
 
 
 @pytest.mark.parametrize("name", ["system:a", 'a "b"  c', "ä"])
-async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str) -> None:
+async def test_missing_object_is_recognized_if_its_name_has_special_characters(
+    server: FakeApiServer, name: str
+) -> None:
     """When the API server returns 404 for an object with special characters in its name, such as "system:a", `is_gone`
     should still conclude from the error that the object does not exist.
     """

@@ -57,8 +57,8 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
 async def test_reconciles_resume_soon_after_an_outage(
     server: FakeApiServer, replicas: int, outage: int, refusals: int
 ) -> None:
-    """When the API server returns after a long outage, an operator with several replicas should reconcile again within
-    10 s. A single replica may take 25 s, because its old Lease must expire first.
+    """When the API server returns after a long outage, an operator should resume reconciling within 10 s if a standby
+    replica can take over, and within 25 s otherwise.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.

@@ -25,9 +25,9 @@ def resize(server, size):
 
 @pytest.mark.parametrize("lag", [0, 2])
 @pytest.mark.parametrize("verb", ["patch", "patch_status"])
-async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
-    """When a user's spec edit shows up in the response to a reconcile's no-op patch, the controller should not mistake
-    the edit for its own write. It should reconcile again, even after a non-retryable error.
+async def test_user_edit_just_before_a_noop_patch_is_reconciled(server, verb, lag):
+    """When a user edits an object just before the controller sends a no-op patch, the controller should reconcile the
+    edit instead of mistaking the new resourceVersion for the result of its own patch.
     """
     sizes = []
 
@@ -82,7 +82,7 @@ async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
 
 
 @pytest.mark.parametrize("event", ["recreated", "terminating"])
-async def test_failure_count_restarts(server, event):
+async def test_failure_count_resets_when_an_object_is_recreated_or_terminating(server, event):
     """When an object whose reconciles keep failing is recreated or starts terminating, its failure count, which
     determines the backoff, should restart at zero.
     """
@@ -108,8 +108,8 @@ async def test_failure_count_restarts(server, event):
 
 @pytest.mark.parametrize("kind", ["controller", "singleton", "task"])
 async def test_first_unexpected_exception_has_a_traceback(server, caplog, kind):
-    """When a reconcile or background task alternates between requesting a retry with `RetryError` and crashing with
-    KeyError, the log should have a traceback for the first KeyError, but not the second.
+    """When a reconcile or background task keeps failing, only its first unexpected exception should be logged with a
+    traceback, to keep the log short. A deliberate `RetryError` does not count as unexpected.
     """
     function = AsyncMock(side_effect=[RetryError(), KeyError(), RetryError(), KeyError(), None])
 

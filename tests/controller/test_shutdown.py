@@ -15,9 +15,9 @@ from tests.controller.operating import LEASES, WEBSITES, operating, website
 
 
 @pytest.mark.parametrize("renew_deadline", [10, 100])
-async def test_unreleased_lease_does_not_end_the_process(server, renew_deadline):
-    """When `Manager.run` is cancelled on an idle leader and the server does not respond to the Lease release, `run`
-    should end within 11 s without calling `on_fatal`, which by default ends the process.
+async def test_lease_release_timeout_at_shutdown_is_not_fatal(server, renew_deadline):
+    """When a leader shuts down and the API server never responds to the release of its Lease, the leader should give up
+    and finish shutting down, without treating that as a fatal error.
     """
     fatal = []
     options = InformerOptions(registry=CollectorRegistry())
@@ -60,9 +60,9 @@ async def test_standby_that_lost_the_race_releases_nothing(server, caplog):
     assert "was not released" not in caplog.text
 
 
-async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
-    """When `Manager.run` is cancelled and then called again, `Manager.stop` should still wait for the reconcile in
-    progress.
+async def test_restarted_manager_still_shuts_down_gracefully(server):
+    """When a manager has been restarted by cancelling `Manager.run` and calling it again, `Manager.stop` should wait
+    for a reconcile that began after the restart to finish.
     """
     finished = []
 

@@ -33,7 +33,9 @@ async def test_signal_stops_the_manager_without_loop_signal_handlers(
 
 
 def test_manager_in_a_thread_warns_that_it_gets_no_signals(caplog: pytest.LogCaptureFixture) -> None:
-    """When a manager runs outside the main thread, it should work, and say that it gets no signals."""
+    """When a controller manager is started outside the main thread, where Python cannot install signal handlers, it
+    should still become the leader, and log a warning that suggests `handle_signals=False`.
+    """
 
     async def operate() -> None:
         async with FakeApiServer([LEASES]) as server, server.api_client() as api:

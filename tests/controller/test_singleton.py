@@ -60,8 +60,8 @@ async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer,
 
 
 async def test_watch_filtered_on_the_spec_ignores_only_status_updates(server: FakeApiServer) -> None:
-    """When a reconcile loop registered with `Manager.singleton` watches objects only for spec changes, it should ignore
-    status updates. It should still run if an object's spec changes, or the object becomes invalid or is deleted.
+    """When one reconcile loop for all objects (`Manager.singleton`) watches only for spec changes, it should run after
+    each spec edit or deletion, but not after a status update.
     """
     server.create(WEBSITES, website())
     passes = Passes()
@@ -123,8 +123,8 @@ async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, ca
 
 
 async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> None:
-    """When one namespace cannot be listed, a controller should reconcile the other namespaces, but a singleton (one
-    reconcile loop for all objects) should wait until every namespace has synced.
+    """When one reconcile loop handles all objects together (`Manager.singleton`), it should not run until the cache has
+    synced in every watched namespace. Otherwise it would act on an incomplete set of objects.
     """
     server.create(WEBSITES, website())
     server.forbid(WEBSITES, namespace="bank")
@@ -141,8 +141,8 @@ async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> Non
 
 
 async def test_invalid_singleton_is_rejected_at_registration(server: FakeApiServer) -> None:
-    """When `Manager.singleton` (a reconcile loop that is tied to no object) gets a duplicate name, a function with the
-    wrong signature, a zero timeout or a sharded informer to watch, it should raise at once.
+    """When a standalone reconcile loop (`Manager.singleton`) is set up with invalid arguments, such as a duplicate name
+    or a zero timeout, the call should raise immediately.
     """
     async with managing(server.api_client()) as manager:
         singleton = manager.singleton(Passes(), name="a/b")

@@ -39,12 +39,11 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
     server.patch(WEBSITES, name, {"metadata": {"labels": {"ours": value}, **more}}, namespace="a")
 
 
-async def test_unselected_object_gets_a_warning_by_default(
+async def test_object_that_leaves_the_selector_with_a_finalizer_causes_a_warning(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object with a controller's finalizer stops matching the label selector and is later deleted, the
-    controller should not finalize it by default. One warning and one Event should suggest `unselected=True`, the option
-    that finalizes such objects too.
+    """When an object stops matching a controller's label selector but still has that controller's finalizer, the
+    controller should warn once, because by default it will not finalize that object.
     """
     for name in ("w", "freed", "deleted"):
         create(server, name)
@@ -63,10 +62,9 @@ async def test_unselected_object_gets_a_warning_by_default(
     assert "unselected=True" in event["message"]
 
 
-async def test_unselected_object_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
-    """When an object stops matching the label selector of a controller that also finalizes non-matching objects
-    (`unselected=True`), the controller should open an extra watch to see that object's deletion. That watch should
-    close once the object is finalized.
+async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
+    """When a controller is configured to finalize objects even after they stop matching its label selector, it should
+    keep watching such an object until it is deleted, and then close that watch.
     """
     create(server)
     create(server, "plain")
@@ -84,9 +82,8 @@ async def test_unselected_object_is_watched_only_until_it_is_finalized(server: F
 
 
 async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServer) -> None:
-    """When a controller also finalizes objects outside its label selector (`unselected=True`), it should finalize those
-    that are already terminating at startup, and retry a failed cleanup. The cleanup function should get the full
-    object, or a `QuarantinedObject` for an invalid one.
+    """When a controller is configured to finalize objects even outside its label selector, it should also finalize
+    those that were already terminating before it started.
     """
     for name, timeout in (("good", "1m"), ("bad", "1")):
         server.create(WEBSITES, named(f"a/{name}", finalizers=[FINALIZER]) | {"spec": {"timeout": timeout}})
@@ -107,8 +104,8 @@ async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServe
 
 @pytest.mark.parametrize("namespace", ["a", ["a", "b"]], ids=str)
 async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServer, namespace: Any) -> None:
-    """When a finalizer has `unselected=True`, so that it also cleans up objects outside the label selector, it should
-    still ignore objects in another replica's shard or in an unwatched namespace.
+    """When a controller is configured to finalize objects even outside its label selector, it should still leave alone
+    objects in unwatched namespaces and objects assigned to another replica of the operator.
     """
     shard, calls = Shard(0, 2), Calls()
     keys = [f"{where}/w{number}" for where in "abcd" for number in range(12)]
@@ -125,9 +122,9 @@ async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServ
     )
 
 
-async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
-    """When a controller selects pods by node and phase, the finalizer option `unselected=True` should extend its
-    cleanup to deleted pods in other phases, but never to pods on other nodes.
+async def test_pod_outside_the_field_selector_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
+    """When a controller selects one node's Running pods and is configured to finalize non-matching pods too, it should
+    finalize that node's pods in any phase, but never another node's pods.
     """
     server.add_resource(PODS)
     for node in ("here", "there"):

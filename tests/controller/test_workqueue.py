@@ -101,7 +101,7 @@ async def test_earlier_of_two_delays_applies(first: float, second: float) -> Non
     assert len(queue) == 0
 
 
-async def test_an_add_replaces_a_delay() -> None:
+async def test_adding_a_key_without_a_delay_cancels_its_earlier_delay() -> None:
     """When a key is added to a `WorkQueue` with a delay and then without one, `get` should return it immediately, and
     not again after the delay.
     """
@@ -146,8 +146,8 @@ def test_backoff_doubles_up_to_its_maximum(failures: int) -> None:
 
 
 async def test_failure_count_grows_until_a_success() -> None:
-    """When a worker keeps passing an error to `WorkQueue.done`, the key's failure count and retry delay should grow. A
-    result that is not an error, such as a `Requeue`, should reset both.
+    """When processing a `WorkQueue` key fails repeatedly, its failure count and retry delay should grow with each
+    failure. One success should reset both.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
@@ -164,9 +164,9 @@ async def test_failure_count_grows_until_a_success() -> None:
 
 
 @pytest.mark.parametrize("result", [Requeue.NOW, Requeue.after(0.001)])
-async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
-    """When a worker always passes `Requeue.NOW` or a tiny delay to `WorkQueue.done`, the queue should delay the key by
-    `Backoff.initial` each time, to prevent a busy loop.
+async def test_immediate_requeue_gets_a_minimum_delay(result: Requeue) -> None:
+    """When a worker keeps asking for a key to be requeued immediately, or almost immediately, the `WorkQueue` should
+    impose a minimum delay each time, to prevent a busy loop.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     start = now()
@@ -228,9 +228,9 @@ async def test_early_success_cancels_the_retry() -> None:
     assert len(queue) == 0
 
 
-async def test_a_busy_object_does_not_push_its_backoff_up() -> None:
-    """When a `WorkQueue` key always fails and is added ten times a second, its failure count should grow no faster than
-    that of a failing key added only once. The count determines the backoff.
+async def test_frequent_adds_do_not_inflate_the_failure_count() -> None:
+    """When a failing `WorkQueue` key is added again ten times a second, the extra attempts should not increase its
+    failure count. Otherwise frequent updates to an object would quickly drive its backoff to the maximum.
     """
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     failures = {"quiet": 0, "busy": 0}
@@ -264,7 +264,7 @@ async def test_keys_are_ordered_by_priority_and_then_by_arrival() -> None:
     assert (await order(queue))[:4] == ["a", "b", "c", "late"]
 
 
-async def test_raised_key_goes_to_the_back_of_its_new_priority() -> None:
+async def test_promoted_key_queues_behind_other_keys_of_its_new_priority() -> None:
     """When a key in a `WorkQueue` is added again with a higher priority, it should queue behind the keys that already
     have that priority.
     """
@@ -278,8 +278,8 @@ async def test_raised_key_goes_to_the_back_of_its_new_priority() -> None:
 
 @pytest.mark.parametrize("result", [ERROR, Requeue.NOW, Requeue.after(60)])
 async def test_requeued_key_keeps_its_priority(result: Requeue | BaseException) -> None:
-    """When a worker passes an error or a `Requeue` to `WorkQueue.done`, the key should be queued again with its
-    original priority.
+    """When a key is added to a `WorkQueue` with a low priority, it should keep that priority if it is requeued after an
+    error or at the worker's request.
     """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", priority=-100)
@@ -304,8 +304,8 @@ async def test_every_fifth_key_is_the_oldest() -> None:
 
 
 async def test_raising_the_priority_of_a_key_keeps_its_arrival_time() -> None:
-    """When the priority of the oldest key in a `WorkQueue` is raised, the queue's starvation protection should still
-    treat that key as the oldest, and serve it ahead of some higher-priority keys.
+    """When the oldest key in a `WorkQueue` gets a higher priority, it should still count as the oldest. This matters
+    because every fifth `get` returns the oldest key regardless of priority, to prevent starvation.
     """
     queue: WorkQueue[str] = WorkQueue()
     queue.add("old", priority=-100)

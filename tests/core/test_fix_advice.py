@@ -63,8 +63,8 @@ def test_invalid_duration_or_enum_gets_a_simple_kubectl_patch(
 def test_kubectl_edit_is_suggested_if_a_patch_command_would_be_complicated(
     check: checks.Check, spec: Any, field: str
 ) -> None:
-    """When fixing an invalid field with `kubectl patch` would take a complicated shell command, for example to escape
-    an arbitrary string, the library should tell the user to run `kubectl edit` instead.
+    """When an invalid field needs a value that is awkward to quote in a shell, such as an arbitrary string or an array,
+    the library should suggest fixing it with `kubectl edit` instead of `kubectl patch`.
     """
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
@@ -72,9 +72,9 @@ def test_kubectl_edit_is_suggested_if_a_patch_command_would_be_complicated(
 
 
 def test_status_is_edited_through_the_subresource() -> None:
-    """When the library suggests `kubectl edit` to repair an invalid status field, the command should have
-    `--subresource=status`. For a custom resource, which may lack that subresource, a plain edit should run if the first
-    one fails.
+    """When the library suggests `kubectl edit` to repair an invalid status field, the command should include
+    `--subresource=status`. For custom resources, which may lack that subresource, the command should fall back to
+    editing without the flag.
     """
     status = Problem(("status", "host"), "5", "no", expected_types=("string",))
     assert fix_commands.advice(entry(DRAIN, status)).commands == (EDIT, f"{EDIT} --subresource=status || {EDIT}")
@@ -87,24 +87,24 @@ def test_status_is_edited_through_the_subresource() -> None:
 def test_unpatchable_error_gets_an_explanation_instead_of_kubectl_edit(
     path: tuple[str, ...], reason: str, key: str
 ) -> None:
-    """When an object's only validation error is marked as not fixable by a command, the library should explain why,
-    instead of suggesting a kubectl command as it usually does.
+    """When an object's only validation error carries a reason why no command can fix it, the repair advice for the user
+    should give that reason instead of a kubectl command.
     """
     invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
 
 
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
-def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: str, sent: object) -> None:
-    """When the library suggests a `kubectl patch` that fills a missing field of unknown type from the shell variable
-    `$VALUE`, the command should send `3` or `["http"]` as JSON, and `http` as a string.
+def test_suggested_patch_sends_json_as_is_and_other_input_as_a_string(shell: Shell, typed: str, sent: object) -> None:
+    """When the library suggests a `kubectl patch` command for a missing field of unknown type, the user should be able
+    to fill in either JSON, such as `["http"]`, or a bare string, such as `http`.
     """
     (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
     assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
 
 
 @pytest.mark.long
-def test_array_repair_accepts_only_a_single_json_value(shell: Shell) -> None:
+def test_malformed_value_cannot_inject_a_field_into_a_suggested_patch(shell: Shell) -> None:
     """When the library suggests a `kubectl patch` that sets an array field from the shell variable `$VALUE`, a
     malformed value such as `1,"b":2` should make the patch unparsable instead of injecting a second field.
     """
@@ -135,10 +135,9 @@ def stored_for(shell: Shell, path: str, typed: str) -> object:
     return value
 
 
-def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
-    """When the library generates a `kubectl patch` to add a missing field and the user supplies `1.30`, the command
-    should send a string, because a number would become 1.3. Input that loses nothing, such as `5`, should stay a
-    number.
+def test_suggested_patch_quotes_a_number_that_would_lose_digits(shell: Shell) -> None:
+    """When the library suggests a `kubectl patch` command that fills a missing field from a shell variable, the value
+    `1.30` should be sent as a string, because as a number it would become 1.3.
     """
     for typed in ["1.30", "1.0", "0.0", "1e3", "-0", "9" * 19, "0.0000001", "1.0000000000000001", "0." + "1" * 18]:
         assert stored_for(shell, "spec.version", typed) == typed

@@ -189,8 +189,8 @@ def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
 
 
 def test_field_name_with_an_emoji_uses_a_merge_patch():
-    """When a field name has an emoji, which kubectl cannot read in a JSON patch, `fix_commands()` should use a merge
-    patch.
+    """When the library suggests a `kubectl patch` command to repair a field whose name contains an emoji, it should use
+    a merge patch, because kubectl cannot read that name in a JSON patch.
     """
     (command,) = entry(
         Problem(("spec", "limits", "\U0001f600"), "1", "odd"), Problem(("spec", "a/b"), "1", "odd")
@@ -404,8 +404,8 @@ def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: li
     ],
 )
 def test_repair_command_preserves_quotes_and_backslashes_in_a_string(shell: Shell, types, typed: str, sent: object):
-    """When the library generates a `kubectl patch` to repair a string field, the command should send the user's input
-    exactly, including quotes and backslashes. If the field also accepts integers, `-5` should be sent as a number.
+    """When the library suggests a `kubectl patch` command that sets a string field from the shell variable `$VALUE`,
+    quotes and backslashes in that variable should be preserved in the patched value.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
@@ -414,9 +414,9 @@ def test_repair_command_preserves_quotes_and_backslashes_in_a_string(shell: Shel
 
 
 @pytest.mark.parametrize("types", [("string",), ("integer", "string")])
-def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
-    """When a generated `kubectl patch` command escapes the user's input with sed and sed is not installed, the command
-    should produce an unparsable patch instead of storing an empty value.
+def test_suggested_patch_fails_safely_if_sed_is_not_installed(shell: Shell, types):
+    """When the library suggests a `kubectl patch` command that needs sed, and sed is not installed, the command should
+    fail safely with an unparsable patch instead of setting the field to an empty value.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
@@ -438,7 +438,7 @@ def test_two_commands_do_not_share_a_value(shell: Shell):
 
 @pytest.mark.long
 @given(st.lists(st.text(max_size=5) | st.integers(0, 99), max_size=5))
-def test_pointers_lead_back_to_the_path(path: list[str | int]):
+def test_field_path_survives_a_round_trip_through_a_json_pointer(path: list[str | int]):
     """When a field path such as `["spec", "a/b", 0]` is converted to a JSON pointer (RFC 6901), splitting and
     unescaping the pointer should give back the same segments.
     """
@@ -455,8 +455,8 @@ def at(tree: object, path: FieldPath) -> object:
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
 def test_expected_types_determine_quoting(expected: str, types, sent: object):
-    """When the library suggests a `kubectl patch` for an invalid field, the field's allowed JSON types should decide
-    whether a new value is sent as `3` or `"3"`, however the error message is worded.
+    """When the library suggests a `kubectl patch` command and the user fills in the value 3, the patch should contain
+    `3` if the field accepts integers, and `"3"` if it accepts only strings.
     """
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]

@@ -82,9 +82,11 @@ async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixtur
 
 
 @pytest.mark.parametrize("name", logs.LOGGERS)
-def test_escaping_keeps_the_template(caplog: pytest.LogCaptureFixture, name: str) -> None:
-    """When an argument of a log call has a line break, that argument should be escaped, while the record's format
-    string and its other arguments stay unchanged.
+def test_log_arguments_are_escaped_without_changing_the_format_string(
+    caplog: pytest.LogCaptureFixture, name: str
+) -> None:
+    """When one of the library's loggers gets a `%s` argument that contains a line break, it should escape that argument
+    and leave the record's format string unchanged.
     """
     template = "100%% of %s and %r failed %d times in %.1f s: %s (%s)"
     logging.getLogger(name).error(template, "a\nb", "c\nd", 3, 0.25, ValueError("\x1b[2J%s"), WIDGETS)

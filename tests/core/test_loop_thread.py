@@ -42,8 +42,8 @@ def interrupt():
 
 
 def test_start_and_close_enter_and_exit_the_context_manager():
-    """When a `LoopThread` (an event loop in a background thread) is started and closed, it should enter and exit the
-    async context manager that it was given, and reject later calls.
+    """When a `LoopThread`, which runs an event loop in a background thread, is given an async context manager, it
+    should enter the context manager on start and exit it on close.
     """
     events = []
     with started(events) as thread:
@@ -118,8 +118,8 @@ def test_call_propagates_context_variables_and_errors():
 
 
 def test_callback_runs_in_the_calling_thread():
-    """When thread A runs a coroutine on a background event loop with `LoopThread.run`, and the coroutine requests a
-    synchronous callback, the callback should run in thread A. The callback should be able to call into that loop too.
+    """When a thread blocks in `LoopThread.run` while a coroutine runs on a background event loop, the coroutine should
+    be able to hand a function back to be executed in the waiting thread.
     """
     with started() as thread:
         assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()

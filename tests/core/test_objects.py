@@ -167,9 +167,9 @@ def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, bod
 
 
 @given(BODIES, BODIES)
-def test_same_content_agrees_with_dict_equality_without_type_meta(one: dict[str, Any], other: dict[str, Any]) -> None:
-    """When `same_content` compares two JSON documents, it should agree with `==` on the parsed dicts. Documents with
-    kind or apiVersion are exempt, because watch events have those fields and LIST items may not.
+def test_comparing_raw_json_agrees_with_comparing_parsed_dicts(one: dict[str, Any], other: dict[str, Any]) -> None:
+    """When `same_content` compares two JSON documents that have no kind or apiVersion, it should give the same result
+    as `==` on the parsed dicts.
     """
     a, b = compact(one), compact(other)
     assert same_content(a, a)
@@ -219,8 +219,8 @@ def test_different_json_types_are_different_content(one: str, other: str) -> Non
 def test_difference_between_a_listed_and_a_watched_object_is_detected(
     kind: str, version: str, one: dict[str, Any], other: dict[str, Any]
 ) -> None:
-    """When a LIST item and an object from a watch event differ in more than kind and apiVersion, `same_content` should
-    return False, and their content hashes should differ.
+    """When the library compares an object from a watch event with a LIST item, it should detect a difference in any
+    field other than kind and apiVersion, which LIST items may omit.
     """
     assume(json.loads(untyped(one)) != json.loads(untyped(other)))
     assert not same_content(typed(kind, version, one), untyped(other))
@@ -251,7 +251,9 @@ def test_same_content_ignores_only_type_meta_and_formatting(one: bytes, other: b
 
 
 def test_attribute_error_suggests_item_access() -> None:
-    """When code reads `obj.spec`, as with other clients, the AttributeError should suggest `obj['spec']`."""
+    """When a user mistakenly writes `obj.spec` on a `KubeObject`, the library's dict-like Kubernetes object, the
+    AttributeError should suggest `obj['spec']`.
+    """
     obj = KubeObject.parse(b'{"metadata": {"name": "a"}, "spec": {}}')
     with pytest.raises(AttributeError, match=r"no attribute 'spec'; a member of the object is read as obj\['spec'\]"):
         obj.spec  # type: ignore[attr-defined]  # noqa: B018 - the mistake
@@ -305,8 +307,9 @@ def test_meta_attribute_error_points_to_metadata() -> None:
     ],
 )
 def test_metadata_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
-    """When code reads `obj.metadata.managed_fields`, as with other clients, the AttributeError should suggest
-    `obj['metadata']['managedFields']`.
+    """When a user reads a metadata attribute that the library's `KubeObject` lacks, such as
+    `.metadata.ownerReferences`, the AttributeError should suggest a working equivalent, such as
+    `.metadata.owner_references`.
     """
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "managedFields": []}}')
     with pytest.raises(AttributeError, match=re.escape(f"ObjectMeta has no attribute {name!r}; read {hint}")):
@@ -497,8 +500,8 @@ def test_item_repr_hides_the_decoded_value() -> None:
 @pytest.mark.parametrize("member", ["labels", "annotations", "namespace", "uid", "resourceVersion", "managedFields"])
 @pytest.mark.parametrize("value", ["null", "7", '{"a": null}', "nul", '"\\ud800"'])
 def test_parse_accepts_what_an_informer_accepts(member: str, value: str) -> None:
-    """When a metadata field is null or malformed, `KubeObject.parse` should accept the object exactly if an informer
-    does, and give the same namespace, name, UID and metadata.
+    """When an object's JSON has a null or malformed metadata field, `KubeObject.parse` and the informer's decoder
+    should agree: either both reject the object, or both return the same metadata.
     """
     raw = f'{{"metadata": {{"name": "a", "{member}": {value}}}}}'.encode()
     item = ItemDecoder(WIDGETS, 1 << 20, managed_fields=True).decode_tolerant(raw)

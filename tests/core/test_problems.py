@@ -50,8 +50,8 @@ def test_path_text_quotes_special_names_in_brackets(path, text):
 
 @given(st.text(st.characters(codec=None, exclude_categories=()), max_size=300), st.integers(1, 200))
 def test_excerpts_are_short_printable_ascii(text, limit):
-    """When `excerpt` shortens arbitrary text, the result should be printable ASCII, and exceed the limit only by a
-    short truncation note.
+    """When `excerpt` is given any string and a maximum length, it should return printable ASCII of at most that length,
+    plus a short truncation note if needed.
     """
     shown = excerpt(text, limit)
     assert shown.isascii()
@@ -122,7 +122,7 @@ def test_value_in_a_validation_error_parses_to_the_original_string(text: str) ->
             assert json.loads(shown) == json.loads(text)
 
 
-def test_problem_shortens_and_cleans_whatever_a_check_writes():
+def test_validation_error_truncates_long_text_and_escapes_control_characters():
     """When a `Problem` (the report of one invalid field) is given very long strings or control characters, it should
     truncate and escape them.
     """
@@ -150,7 +150,9 @@ def test_summary_of_very_many_problems_counts_the_rest():
 
 
 def test_to_dict_returns_a_new_exact_copy_on_every_call():
-    """When `QuarantinedObject.to_dict` is called, it should return a new, exact copy of the invalid object each time."""
+    """When an object has failed validation and a caller reads its content with `QuarantinedObject.to_dict`, each call
+    should return an exact copy that is safe to modify.
+    """
     bad = entry(raw=b'{"metadata":{"name":"pool-a","finalizers":["f"]},"spec":{"x":9007199254740993}}')
     first = bad.to_dict()
     assert first["spec"]["x"] == 9007199254740993
@@ -212,9 +214,9 @@ def test_annotations_are_kept_only_in_the_raw_json():
     assert bad.to_dict()["metadata"]["annotations"] == {"big": "x"}
 
 
-def test_discarding_an_invalid_objects_json_also_frees_it_in_copies():
-    """When a `QuarantinedObject`, which holds an object that failed validation, discards that object's JSON to save
-    memory, copies made earlier with `attrs.evolve` should lose the JSON too.
+def test_copies_of_a_record_do_not_keep_discarded_json_in_memory():
+    """When the library drops the JSON from its record of an invalid object to save memory, copies of that record should
+    lose the JSON too. Otherwise the memory would not be freed.
     """
     bad = entry()
     later = evolve(bad, times_seen=2)
@@ -310,7 +312,7 @@ def test_pickles_with_the_old_module_name_load():
     assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
 
 
-def test_unpickling_keeps_expected_types_and_defaults_it_for_old_pickles():
+def test_validation_error_loads_from_both_current_and_old_pickles():
     """When a validation error (`Problem`) is unpickled, it should keep its `expected_types` attribute. A pickle from
     before that attribute existed should load with an empty tuple.
     """
@@ -323,8 +325,8 @@ def test_unpickling_keeps_expected_types_and_defaults_it_for_old_pickles():
 
 @pytest.mark.parametrize("types", ["string", ("int",), (str,)])
 def test_unknown_expected_types_are_rejected(types):
-    """When code describes a validation error with `expected_types` that are not a tuple of JSON type names, for example
-    "int" instead of "integer", it should get a ValueError listing the valid names.
+    """When the constructor of `Problem`, which describes an invalid field, gets an `expected_types` argument that is
+    not a tuple of JSON type names, it should raise a ValueError listing the valid names.
     """
     with pytest.raises(ValueError, match="'string', 'integer'"):
         Problem(("spec",), "0", "no", expected_types=types)

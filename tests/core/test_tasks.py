@@ -22,9 +22,9 @@ async def note(log: list[str], text: str) -> str:
     return text
 
 
-async def test_tasks_begin_later_and_in_order() -> None:
-    """When the library's `create_task` creates tasks, they should not start until the next iteration of the event loop.
-    They should then start in creation order and have the given names.
+async def test_tasks_start_in_creation_order_on_the_next_loop_iteration() -> None:
+    """When tasks are created with the library's `create_task`, they should start in creation order on the next
+    iteration of the event loop, never eagerly.
     """
     log: list[str] = []
     async with TaskGroup() as group:

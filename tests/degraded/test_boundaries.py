@@ -52,8 +52,8 @@ async def test_error_says_that_all_objects_of_a_resource_are_invalid():
 
 
 async def test_quarantine_recognizes_only_the_same_version_of_an_object():
-    """When an object has been quarantined as invalid, the library should recognize that same version as already
-    rejected, but not a version with a new resourceVersion.
+    """When an object has been quarantined as invalid, looking it up with `Quarantine.known_bad` should return the
+    recorded failure if the object is unchanged, and None if it has a new resourceVersion.
     """
     quarantine = (await listed(bad("a"))).quarantine
     assert quarantine.known_bad(bad("a")) is quarantine["team-a/a"]
@@ -61,8 +61,8 @@ async def test_quarantine_recognizes_only_the_same_version_of_an_object():
 
 
 async def test_list_with_a_callback_streams_all_items_and_returns_an_empty_page():
-    """When `DegradedListerWatcher.list` is given an `on_item` callback, it should pass every item, valid or not, to
-    that callback and return an empty page.
+    """When a ListerWatcher is wrapped to validate its objects, `list(on_item=callback)` should call the callback for
+    every item, even one that fails validation, and return an empty page.
     """
     received = []
     wrapper = DegradedListerWatcher(Scripted([widget("a"), bad("b")]), checks=CHECKS)
@@ -70,10 +70,9 @@ async def test_list_with_a_callback_streams_all_items_and_returns_an_empty_page(
     assert ([item.key for item in received], page.items) == (["team-a/a", "team-a/b"], [])
 
 
-def test_selects_delegates_to_the_wrapped_lister_watcher_or_returns_none():
-    """When a validating ListerWatcher wraps another ListerWatcher, it should delegate `selects()`, which tells whether
-    an object would be listed. If the inner ListerWatcher has no such method, the result should be None, meaning
-    unknown.
+def test_wrapper_forwards_the_optional_selects_method():
+    """When `DegradedListerWatcher` wraps another ListerWatcher, it should forward calls of the optional `selects()`
+    method, and return None if the inner ListerWatcher lacks that method.
     """
     source = Scripted()
     wrapper = DegradedListerWatcher(source, checks=CHECKS)
@@ -84,16 +83,16 @@ def test_selects_delegates_to_the_wrapped_lister_watcher_or_returns_none():
 
 @pytest.mark.parametrize(("keys", "ending"), [(100, "namespace/name)"), (101, "; and 1 more")])
 async def test_warning_counts_malformed_keys_beyond_the_first_hundred(keys, ending, caplog):
-    """When the denylist `checks.known_bad` is given 101 bare names instead of "namespace/name", the resulting warning
-    should list 100 of them and end with "and 1 more".
+    """When a user's list of objects to treat as invalid has 101 entries that lack a namespace, the library should warn
+    about 100 of them and end the warning with "and 1 more".
     """
     await listed(checks=[checks.known_bad({f"pool-{number}" for number in range(keys)})])
     assert caplog.messages[0].endswith(ending)
 
 
 async def test_log_rate_limit_expires_after_exactly_one_interval(caplog):
-    """When an object fails validation twice, exactly 300 s apart, a log rate limit of once per 300 s should let both
-    failures through, along with the recovery after each.
+    """When logging of invalid objects is limited to once per 300 s, an object that fails validation, is repaired, and
+    fails again exactly 300 s later should be logged both times.
     """
     quarantine = (await listed(bad("a"))).quarantine
     log = QuarantineLog(quarantine, logging.getLogger("informer.degraded"), 300, lines=1)
@@ -106,8 +105,8 @@ async def test_log_rate_limit_expires_after_exactly_one_interval(caplog):
 
 
 async def test_fix_command_is_logged_only_if_the_whole_line_fits(caplog, monkeypatch):
-    """When the suggested `kubectl patch` command would make the log line about an invalid object one character too
-    long, the line should omit the command.
+    """When the library logs an invalid object, it should append a `kubectl patch` command for repairing the object only
+    if the result fits within its maximum log line length.
     """
     await listed(bad("a"))
     exact = len(caplog.messages[0]) - len(". ")
@@ -126,9 +125,9 @@ async def test_scan_accepts_a_finite_timeout_of_at_least_one_second():
         await scan(Scripted([]), request_timeout=math.inf)
 
 
-async def test_scan_accepts_a_model_but_not_together_with_decode():
-    """When `scan` is given a class as `model=`, it should report the objects that do not fit that class. Passing both
-    `model=` and `decode=` should raise TypeError.
+async def test_scan_accepts_a_class_or_a_decode_function_but_not_both():
+    """When `scan`, which lists a resource to find invalid objects, is given a typed class, it should report objects
+    that cannot be decoded into that class. Also passing a decode function should raise TypeError.
     """
     assert len((await scan(Scripted([widget("a")]), model=Sized)).bad) == 1
     with pytest.raises(TypeError, match="not both"):
@@ -177,8 +176,8 @@ def test_valid_object_is_checked_in_a_single_pass(path, monkeypatch):
 
 
 async def test_field_whose_name_needs_escaping_is_checked():
-    """When a check such as `checks.duration` targets a field whose name contains a double quote, an invalid value in
-    that field should still quarantine the object.
+    """When a validation rule applies to a field whose name contains a double quote, an object with a bad value in that
+    field should still fail validation.
     """
     wrapper = await listed(widget("a", spec={'a"b': "1"}), checks=[checks.duration(r'spec["a\"b"]')])
     assert list(wrapper.quarantine) == ["team-a/a"]
@@ -205,7 +204,7 @@ def test_non_callable_check_or_decoder_raises_type_error_with_an_example(argumen
 
 
 async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(caplog):
-    """When a check targets the misspelled field `spec.drainTimout`, and so rejects nothing, `DegradedListerWatcher`
+    """When a user's validation rule names the misspelled field `spec.drainTimout`, and so rejects nothing, the library
     should log a warning that points to the existing field `drainTimeout`.
     """
     await listed(widget("a", spec={"drainTimeout": "1"}), checks=[checks.duration("spec.drainTimout")])

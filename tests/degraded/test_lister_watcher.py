@@ -91,8 +91,8 @@ async def test_page_keeps_its_version_and_continue_token():
 
 
 async def test_list_returns_decoded_objects_and_marks_decode_failures_invalid():
-    """When the validating ListerWatcher is given a `decode` function, it should return that function's result for each
-    listed object. If the function raises, that object should be quarantined as invalid.
+    """When a user's decode function raises for one object in a LIST response, the library should mark only that object
+    as invalid, and return the function's result for the rest.
     """
     source = degraded(
         [widget("a", labels={"x": "y"}), widget("b", spec=[])], decode=lambda obj: obj["spec"].get("n", 7)
@@ -213,8 +213,8 @@ async def _generator(obj: KubeObject):
     "function", [_coroutine_function, functools.partial(_coroutine_function), _Callable(), _generator, 7]
 )
 def test_coroutine_functions_are_rejected(function):
-    """When `DegradedListerWatcher` is given an async function or a non-function in `checks` or as `decode`, it should
-    raise TypeError.
+    """When a user supplies an async function or a non-callable for validating or decoding objects, the library should
+    raise TypeError immediately.
     """
     with pytest.raises(TypeError, match=r"must be a (synchronous )?function"):
         DegradedListerWatcher(Scripted(), decode=function)
@@ -301,9 +301,9 @@ async def test_invalid_object_can_recover_without_a_new_resource_version():
     assert changes == [("added", "b"), ("recovered", "b")]
 
 
-async def test_watch_validates_each_event_separately():
-    """When a watched object becomes invalid and then valid again, `DegradedListerWatcher` should yield a placeholder
-    (`Withheld`) for each invalid version, and all other events unchanged.
+async def test_watch_yields_a_placeholder_for_each_invalid_version_of_an_object():
+    """When a watched object fails validation and is later repaired, the watch should yield a placeholder instead of
+    each invalid version, and all other events unchanged.
     """
     events = [
         widget("x", "2"),
@@ -371,7 +371,7 @@ async def test_deleted_event_is_passed_on_and_the_invalid_object_is_forgotten():
     assert len(source.quarantine) == 0
 
 
-async def test_last_state_that_does_not_decode_is_none():
+async def test_deletion_is_delivered_even_if_the_object_cannot_be_decoded():
     """When the object in a DELETED event cannot be decoded into the user's type, the watch should still deliver the
     deletion, with None in place of the object.
     """
@@ -477,8 +477,8 @@ async def test_first_page_alone_does_not_mark_invalid_objects_as_deleted():
 
 
 async def test_failed_relist_does_not_mark_invalid_objects_as_deleted():
-    """When a paginated relist fails halfway, no known invalid object should be treated as deleted. Only the next
-    complete LIST should decide which are gone, whatever the failed one contained.
+    """When some objects have failed validation and a paginated relist breaks off before reaching them, the library
+    should not treat them as deleted. Only a complete LIST can show that they are gone.
     """
     source = degraded(
         [bad("k"), bad("m"), bad("z")],
@@ -497,8 +497,8 @@ async def test_failed_relist_does_not_mark_invalid_objects_as_deleted():
 
 
 async def test_relist_with_a_retried_page_still_detects_a_deleted_invalid_object():
-    """When an object fails validation and is later deleted, the next relist should detect the deletion, even if the
-    request for its last page has to be retried.
+    """When one page of a relist has to be retried, the library should still notice that an object which earlier failed
+    validation has since been deleted.
     """
     first, second = pages([bad("k")], [bad("m")])
     source = degraded([bad("k"), bad("m"), bad("z")], first, OSError("reset"), second)
@@ -538,8 +538,8 @@ async def test_overlapping_lists_detect_deleted_invalid_objects_independently():
 
 
 async def test_invalid_object_created_during_a_list_is_not_treated_as_deleted():
-    """When a watch delivers a new invalid object in the middle of a paginated LIST, the library should not treat the
-    object as deleted just because that older LIST lacks it.
+    """When a watch and a paginated LIST run concurrently, and the watch delivers a new object that fails validation,
+    the library should not treat that object as deleted just because the LIST lacks it.
     """
     source = degraded(*pages([], []), events=[bad("new", "101")])
     await source.list(FIRST)
@@ -577,9 +577,9 @@ async def test_invalid_object_missing_from_a_streaming_list_counts_as_deleted():
     assert changes == [("deleted", "k"), ("added", "z")]
 
 
-async def test_unfinished_streaming_list_clears_nothing():
-    """When a streaming list (WatchList) fails before its initial-events-end bookmark, quarantined objects that it has
-    not yet sent should stay in the quarantine.
+async def test_interrupted_streaming_list_does_not_mark_invalid_objects_as_deleted():
+    """When an object has failed validation and a later streaming list (WatchList) breaks off before sending it, the
+    library should not treat that object as deleted.
     """
     source = degraded([bad("k")], events=[widget("a"), Bookmark("6"), OSError("reset")])
     await source.list(FIRST)
@@ -590,7 +590,8 @@ async def test_unfinished_streaming_list_clears_nothing():
 
 async def test_stray_initial_events_end_bookmark_does_not_count_as_an_empty_list():
     """When a watch without `sendInitialEvents` receives an initial-events-end bookmark, the library should not mistake
-    that for an empty streaming list and forget which objects have failed validation.
+    that for an empty streaming list. Otherwise it would conclude that the invalid objects it tracks have all been
+    deleted.
     """
     source = degraded([bad("k")], events=[Bookmark("7", initial_events_end=True)])
     await source.list(FIRST)
@@ -821,16 +822,16 @@ class _Other:
     resource_version: str
 
 
-async def test_unknown_events_pass():
-    """When the wrapped ListerWatcher yields an event of an unknown class, `DegradedListerWatcher` should yield it
-    unchanged.
+async def test_watch_event_of_an_unknown_class_is_forwarded_unchanged():
+    """When a custom ListerWatcher yields a watch event of an unknown class, the library's validation layer should
+    forward that event unchanged.
     """
     event = _Other("5")
     assert await receive(degraded(events=[event])) == [event]
 
 
 def test_transitions_convert_to_lowercase_strings():
-    """When `str` is called on a `Transition`, the enum of what can happen to a quarantined object, it should return the
-    lowercase name, such as "recovered".
+    """When `str` is called on a member of the `Transition` enum, it should return the member's name in lowercase, such
+    as "recovered".
     """
     assert [str(t) for t in Transition] == ["added", "changed", "recovered", "deleted"]

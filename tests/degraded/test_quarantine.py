@@ -223,13 +223,17 @@ async def test_first_log_line_has_the_object_field_and_fix(caplog):
 
 
 async def test_invalid_objects_are_logged_to_the_configured_logger(caplog):
-    """When a `Quarantine` is created with `logger="mine"`, it should log invalid objects to the logger of that name."""
+    """When a user configures a logger name for objects that fail validation, the library should log such objects only
+    to that logger.
+    """
     await open_watch(Quarantine(logger="mine"), 1, [bad("b")])
     assert [record.name for record in caplog.records] == ["mine"]
 
 
-async def test_reminders_keep_to_their_schedule_however_often_the_object_changes(caplog):
-    """When an invalid object is edited every ten seconds for an hour, it should be logged only once every five minutes."""
+async def test_frequently_edited_invalid_object_is_logged_only_every_five_minutes(caplog):
+    """When a watched object is edited every ten seconds and fails validation each time, the library should log it only
+    once every five minutes.
+    """
 
     async def events():
         for n in range(360):
@@ -318,7 +322,7 @@ async def test_log_lists_the_finalizers_of_a_terminating_invalid_object(caplog, 
     assert line.startswith(f"Widget team-a/b{words}")
 
 
-async def test_terminating_at_first_sight_is_logged_once(caplog):
+async def test_invalid_object_that_is_already_terminating_is_logged_once(caplog):
     """When an object is already terminating the first time it fails validation, the library should log a single line,
     which says that the object is terminating.
     """
@@ -327,9 +331,9 @@ async def test_terminating_at_first_sight_is_logged_once(caplog):
     assert "terminating" in line
 
 
-async def test_reminders_about_an_invalid_object_are_logged_without_a_watch(caplog):
-    """When a caller lists a resource repeatedly without ever watching, and one object stays invalid, the library should
-    still log a reminder about that object every five minutes.
+async def test_invalid_object_is_logged_every_five_minutes_even_without_a_watch(caplog):
+    """When a caller polls a ListerWatcher with `list()` instead of watching, and the same object fails validation every
+    time, the library should log that object every five minutes.
     """
     source = DegradedListerWatcher(Scripted(*[[bad("b")]] * 20), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(20):
@@ -392,8 +396,8 @@ async def test_list_logs_a_hundred_objects_with_terminating_ones_first(caplog):
 
 
 async def test_every_object_is_eventually_logged_within_the_rate_limit(caplog):
-    """When 250 objects are invalid, `Quarantine` should eventually log each of them, while writing at most 100 lines in
-    any `remind_every` seconds.
+    """When 250 objects fail validation and logging is limited to 100 lines per 100 seconds, the library should
+    eventually log every object without exceeding that limit.
     """
     quarantine = Quarantine(remind_every=100.0)
     times = _times(caplog)
@@ -497,7 +501,7 @@ async def test_log_rate_limit_does_not_drop_a_second_recovery(caplog):
     [([BAD], ["recovered", "first"]), ([GOOD], ["recovered"]), ([], ["recovered"])],
     ids=["bad", "good", "gone"],
 )
-async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then, logged):
+async def test_delayed_message_about_a_repaired_object_is_logged_at_a_later_relist(caplog, then, logged):
     """When log rate limiting holds back the message that an invalid object was repaired, the library should still log
     that message during a later relist, even with no watch running.
     """
@@ -533,7 +537,7 @@ def events(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.quarantine_event for record in caplog.records]
 
 
-async def test_log_lines_are_short_single_and_printable(caplog):
+async def test_each_invalid_object_is_logged_as_one_short_printable_line(caplog):
     """When invalid objects contain huge values or control characters, each object should be logged as one short line of
     printable ASCII.
     """

@@ -129,8 +129,8 @@ TestAnyCourse = pytest.mark.long(AnyCourse.TestCase)
 
 
 def test_all_objects_are_logged_equally_often():
-    """When 30 objects are invalid and `QuarantineLog` may write only 10 lines per interval, it should rotate through
-    the objects, so that all are logged equally often.
+    """When 30 objects stay invalid and the log's rate limit allows only 10 per interval, the library should rotate
+    through the objects, so that all are logged equally often.
     """
     rig = Rig(lines=10)
     for n in range(30):
@@ -166,9 +166,9 @@ def test_summary_is_logged_only_while_too_many_objects_are_invalid():
     assert "summary" not in {event for _, _, event in rig.written}
 
 
-def test_flapping_does_not_grow_the_log_state():
-    """When an object flips between valid and invalid 10,000 times within a minute, `QuarantineLog` should write only
-    three lines, and keep only one record of the object in memory.
+def test_flapping_object_neither_floods_the_log_nor_leaks_memory():
+    """When an object flips between valid and invalid 10,000 times within a minute, the library should log only the
+    first few changes and keep just one record of the object in memory.
     """
     rig = Rig()
     for _ in range(10_000):

@@ -85,9 +85,9 @@ async def test_oversized_page_is_retried_with_a_smaller_limit():
     ]
 
 
-async def test_scan_raises_if_the_unpaginated_list_also_gets_410():
-    """When `scan` has fallen back to an unpaginated LIST after two 410s and gets 410 again, it should raise the
-    ApiError.
+async def test_scan_gives_up_after_three_410_responses():
+    """When `scan`, which lists a resource to find invalid objects, gets 410 Gone three times in a row, it should stop
+    retrying and raise the ApiError.
     """
     with pytest.raises(ApiError, match="410"):
         await scan(Scripted(EXPIRED, EXPIRED, EXPIRED), checks=CHECKS)
@@ -122,6 +122,8 @@ async def test_repeated_pages_fall_back_to_an_unpaginated_list():
 
 @pytest.mark.parametrize("seconds", [0, float("nan")])
 async def test_invalid_request_timeout_is_rejected(seconds):
-    """When `request_timeout` is 0 or NaN, `scan` should raise ValueError."""
+    """When `scan`, which lists a resource to find invalid objects, is given a `request_timeout` of 0 or NaN, it should
+    raise ValueError.
+    """
     with pytest.raises(ValueError, match="request_timeout"):
         await scan(Scripted([]), request_timeout=seconds)

@@ -86,7 +86,9 @@ def test_wrong_result_of_a_check_quarantines_the_object(answer):
 
 
 @pytest.mark.parametrize("path", ["spec.size", ("spec", None), ("spec", 1.5), (b"spec",), ("spec", ["size"])], ids=repr)
-async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_log_shows_the_correct_form_if_a_validator_reports_a_malformed_path(
+    path: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a user's validation function reports a malformed field path, such as "spec.size" instead of ("spec",
     "size"), the log should show the correct form. The validated object should still be quarantined as invalid.
     """
@@ -98,9 +100,9 @@ async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog:
 
 
 @pytest.mark.parametrize("error", [ValueError, TypeError, LookupError, StopIteration, ZeroDivisionError])
-async def test_failing_rule_quarantines_only_that_object(error: type[Exception]) -> None:
-    """When a user's validation function for `spec.size` raises an exception on one object, only that object should be
-    quarantined as invalid. Validation should continue and also report the object's invalid `spec.drainTimeout`.
+async def test_exception_in_a_validation_function_marks_only_that_object_invalid(error: type[Exception]) -> None:
+    """When a user's validation function raises an exception on one object, only that object should be marked as
+    invalid. The remaining validation rules should still run on that object.
     """
 
     def rule(raw: bytes) -> None:
@@ -142,8 +144,8 @@ def long_winded(obj: KubeObject) -> object:
 def test_likely_bug_is_reported_with_file_and_line(
     function: Callable[[KubeObject], object], where: types.FunctionType
 ) -> None:
-    """When a decoder or a check raises an exception that may be a bug in that function, `Validator` should report the
-    file and line where it was raised, in a message of at most 400 characters.
+    """When a user's function for decoding or validating objects crashes, for example with an AttributeError, the
+    resulting validation error should name the file and line in the user's code.
     """
     place = f"(raised at test_validator.py:{where.__code__.co_firstlineno + 1})"
     for judging in (Validator([], function), Validator([function], None)):
@@ -167,8 +169,8 @@ def test_validation_error_has_no_source_location(function: Callable[[KubeObject]
 
 
 async def test_exception_from_decode_does_not_leak_a_secret_value(caplog: pytest.LogCaptureFixture) -> None:
-    """When the `decode` function raises an exception that quotes a Secret's value, the value should appear neither in
-    the log nor in the quarantine's record of the Secret.
+    """When a user's function for decoding Secrets raises an exception that quotes a secret value, that value should
+    appear neither in the log nor in the recorded validation errors.
     """
 
     def stumble(obj: KubeObject) -> object:

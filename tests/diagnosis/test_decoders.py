@@ -119,9 +119,9 @@ def test_every_pattern_has_an_example() -> None:
 
 
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
-def test_wrapped_or_truncated_line_gives_no_wrong_clues(text: str, clues: Clues) -> None:
-    """When a terminal has wrapped a logged decode error, the log parser should extract the same invalid value and field
-    path. From a truncated line it may extract less, but nothing wrong.
+def test_wrapped_or_truncated_log_line_is_not_misread(text: str, clues: Clues) -> None:
+    """When the library parses a decode error from a controller's log, line wrapping should not change which invalid
+    value and field path it extracts. A truncated line may yield less, but nothing wrong.
     """
     line = FORMS["klog"](text)
     for width, frame in ((61, "{}\n"), (80, "{}\n"), (70, "│ {:70} │\n")):
@@ -150,8 +150,8 @@ def test_repeated_errors_are_reported_once() -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) -> None:
-    """When a log is UTF-8 or UTF-16 with a byte order mark, ends its lines with LF, CRLF or CR, and contains grep's
-    colour codes, `Log.read` should still find the same decode errors.
+    """When the library searches a controller's log for decode errors, it should find them despite UTF-16 encoding, CR
+    or CRLF line endings, and terminal colour codes.
     """
     lines = [f'{LIST}time: invalid duration "{value}"' for value in ("bientôt", "soon")]
     text = end.join(["\ufeff", *["a line \U0001f600"] * 8000, *lines, ""])
@@ -171,8 +171,8 @@ def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
 
 
 def test_oversized_log_is_read_in_bounded_memory() -> None:
-    """When a log has lines longer than `MAX_LINE` and more than `MAX_ERRORS` decode errors, `Log.read` should skip the
-    excess, report that it did, and use bounded memory.
+    """When the library searches a huge controller log for decode errors, it should bound its memory use by skipping
+    overlong lines and capping the number of errors, and report that it did so.
     """
     lines = [b"time: invalid duration " + b"x" * size + b"\n" for size in (MAX_LINE, 8 * MAX_LINE)]
     lines += [b"no beginning of a record " * 40 + b"\n"] * 5000
@@ -189,8 +189,8 @@ def test_oversized_log_is_read_in_bounded_memory() -> None:
 
 
 def test_errors_in_a_garbled_log_are_described_in_printable_ascii() -> None:
-    """When a log mixes fragments of decode errors with invalid UTF-8 and terminal escape sequences, `Log.read` should
-    not raise, and should describe each error that it finds in printable ASCII.
+    """When the library searches a controller's log for decode errors and meets invalid UTF-8 or terminal escape
+    sequences, it should not crash, and should describe its findings in printable ASCII.
     """
     chance = random.Random(1)
     pieces = [piece.encode() for text, _ in ERRORS for piece in (text, *text.split(" "))]

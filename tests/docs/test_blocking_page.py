@@ -64,8 +64,8 @@ except KeyboardInterrupt:
 
 @pytest.mark.long
 def test_change_loop_prints_pods_until_ctrl_c(server):
-    """When a synchronous script iterates over a pod informer's changes, it should print the existing pod and then a
-    newly created one, and stop on Ctrl-C.
+    """When a user's script prints a pod informer's events in an ordinary `for` loop, without asyncio, it should see
+    existing pods first, then newly created ones, and stop on Ctrl-C.
     """
     with running(PRINT_NEW_PODS) as process:
         assert process.stdout.readline() == "1 pods\n"

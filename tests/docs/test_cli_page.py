@@ -104,7 +104,7 @@ async def test_scan_exit_codes_match_the_table(shell: Shell) -> None:
 
 
 @pytest.mark.long
-async def test_gate_stops_the_pipeline_and_writes_a_report(shell: Shell) -> None:
+async def test_ci_script_fails_and_writes_a_report_if_an_object_is_invalid(shell: Shell) -> None:
     """When the CI script in docs/cli.md finds an invalid object, it should write report.json and exit with 1 before any
     later command runs.
     """
@@ -142,8 +142,8 @@ async def test_watch_prints_the_documented_output(shell: Shell) -> None:
 
 
 async def test_printed_rules_contain_a_policy_and_its_binding(shell: Shell) -> None:
-    """When the `--print-rules` example in docs/cli.md runs, its output should include a ValidatingAdmissionPolicy and
-    its binding.
+    """When a user runs `python -m informer scan --print-rules` as in docs/cli.md to generate admission rules against
+    invalid values, the output should include a ValidatingAdmissionPolicy and its binding.
     """
     code, out = await shell.command(RULES)
     assert code == 0

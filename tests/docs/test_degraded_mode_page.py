@@ -41,7 +41,7 @@ async def test_denylist_changes_reach_the_handlers_and_the_log(
     assert logged == blocks(PAGE, "text")[1].splitlines()
 
 
-async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
+async def test_informer_hides_the_objects_listed_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
     """When a ConfigMap holds a denylist of objects, the example informer in docs/degraded-mode.md should hide exactly
     those objects from its lister. This should remain true as the ConfigMap is edited, emptied and deleted.
     """
@@ -76,8 +76,8 @@ async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptu
 
 
 async def test_informer_recovers_once_few_enough_objects_are_marked_invalid() -> None:
-    """When an informer tolerates only one invalid object and a user marks two as invalid, the informer should report
-    "failing" until one is unmarked. The user marks objects through a ConfigMap, as in docs/degraded-mode.md.
+    """When a user's denylist declares two objects invalid but the informer tolerates only one invalid object, the
+    informer's `health.state` should be "failing" until the user removes one from the denylist.
     """
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:

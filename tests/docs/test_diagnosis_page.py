@@ -34,8 +34,8 @@ async def test_commands_print_the_documented_output(shell: Shell) -> None:
 
 
 def test_quoted_output_exists_in_the_source() -> None:
-    """When docs/diagnosis.md quotes a message under "When nothing is found", the source of `scan --error` should
-    contain it.
+    """When docs/diagnosis.md quotes a CLI message in its section "When nothing is found", that message should appear
+    verbatim in informer/cli/scan_error.py.
     """
     source = (ROOT / "informer" / "cli" / "scan_error.py").read_text()
     assert [

@@ -13,8 +13,8 @@ LONG = {"howto/create: register": pytest.mark.long}
 
 @pytest.mark.parametrize("recipe", [pytest.param(name, marks=LONG.get(name, ())) for name in recipes.RECIPES])
 async def test_recipe_behaves_as_documented(recipe, tmp_path):
-    """When an example program from the how-to guides runs unchanged against the fake API server, it should have the
-    effect that its guide describes.
+    """When an example program is copied unchanged from a how-to guide and run against the fake API server, it should
+    pass the assertions that `recipes.py` defines for that example.
     """
     resources = [WEBSITES, CONFIG_MAPS, SECRETS, EVENTS, NAMESPACES, recipes.DEPLOYMENTS, CLUSTER_ROLES, CRDS]
     async with FakeApiServer(resources, install_crds=True) as server:

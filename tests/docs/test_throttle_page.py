@@ -71,9 +71,9 @@ def test_example_requeues_after_a_minute_if_evictions_are_accepted():
 
 @pytest.mark.parametrize("other", [RefusalKind.GONE, RefusalKind.REPLACED, RefusalKind.FORBIDDEN])
 @pytest.mark.parametrize("order", [1, -1])
-def test_mixed_rejections_requeue_after_the_interval(other, order):
-    """When a PDB blocks one eviction and another fails differently, for example with a 403, the example eviction loops
-    in the README and docs/throttle.md should requeue after about 30 s.
+def test_examples_retry_a_blocked_eviction_despite_another_error(other, order):
+    """When a PDB blocks one eviction and another gets an error such as 403, the examples in the README and
+    docs/throttle.md should still requeue after the default retry delay of 30 s.
     """
 
     def evict(_node):

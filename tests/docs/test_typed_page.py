@@ -14,8 +14,8 @@ from tests.models.reading import read
 
 
 def test_null_and_absent_lists_are_read_as_documented() -> None:
-    """When a list field is null or absent, each attribute declaration in the table of docs/howto/typed.md should decode
-    to the value, or fail in the way, that the table states.
+    """When a null or absent list field is decoded into an attrs class, the result should match the table in
+    docs/howto/typed.md. For example, null becomes `[]` for a `list[str]` attribute.
     """
     rows = [line for line in page("howto/typed").splitlines() if line.startswith("| `zones:")]
     assert len(rows) == 3

@@ -121,8 +121,8 @@ async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
 
 
 async def test_website_condition_tracks_the_rollout() -> None:
-    """When a Deployment's rollout gets stuck or completes, the controller in docs/waiting.md should update the status
-    condition of the Website that owns the Deployment.
+    """When a Deployment's rollout gets stuck and later completes, the example controller in docs/waiting.md should
+    report "ProgressDeadlineExceeded" and then "RolledOut" in a status condition of its Website custom resource.
     """
     add_website_controller = program("waiting", "add_website_controller")["add_website_controller"]
     async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:

@@ -79,8 +79,8 @@ async def test_patch_object_neither_creates_nor_adopts(server):
 
 
 async def test_deleted_website_removes_only_its_own_shared_key(server):
-    """When two Website objects each have an entry in a shared ConfigMap and one is deleted, the finalizer in
-    docs/howto/ownership.md should remove only that Website's entry.
+    """When a Website custom resource is deleted, the example finalizer in docs/howto/ownership.md should remove that
+    Website's entry from a shared ConfigMap and keep the entries of other Websites.
     """
     server.create(WEBSITES, website("b"))
     names = program("howto/ownership", "remove_entry")

@@ -37,9 +37,9 @@ def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
     return [ref for ref in pods if ref not in skipped]
 
 
-def test_unready_pod_is_chosen_if_its_pdb_has_enough_healthy_pods(world) -> None:
-    """When a PDB with enough healthy pods but `disruptionsAllowed: 0` covers a ready and an unready pod, the PDB cache
-    should choose only the unready pod for eviction. Kubernetes permits that eviction.
+def test_unready_pod_is_evictable_if_its_pdb_has_enough_healthy_pods(world) -> None:
+    """When a PDB has enough healthy pods but `disruptionsAllowed: 0`, the library should predict that an unready pod
+    can be evicted and a ready pod cannot, as in Kubernetes.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=1))
     unready = pod("web-1", ready=False)
@@ -47,8 +47,8 @@ def test_unready_pod_is_chosen_if_its_pdb_has_enough_healthy_pods(world) -> None
 
 
 def test_periodic_eviction_attempts_alternate_between_blocked_pods(world) -> None:
-    """When a cached PDB keeps blocking the eviction of two pods, one of them should still be picked for an attempt
-    every 30 s, in case the cache is stale. The pods should take turns.
+    """When a PDB keeps blocking the eviction of two pods, the library should allow one eviction attempt every 30 s,
+    alternating between the two pods.
     """
     for expected in (FIRST, SECOND, FIRST):
         world.clock.advance(30)
@@ -56,9 +56,9 @@ def test_periodic_eviction_attempts_alternate_between_blocked_pods(world) -> Non
         respond(world, expected, BLOCKED)
 
 
-def test_retry_waits_five_seconds_for_an_untried_pod_to_go_first(world) -> None:
-    """When a PDB blocks two pods and the first pod's eviction is due for a retry, that retry should wait up to five
-    seconds so that the untried pod can go first.
+def test_retry_waits_five_seconds_if_it_is_another_pods_turn(world) -> None:
+    """When two pods blocked by one PDB take turns at eviction attempts, the library should reserve the next attempt for
+    the pod whose turn it is. After five seconds, the other pod may take it.
     """
     respond(world, FIRST, BLOCKED)
     world.block("n2", SECOND)
@@ -71,8 +71,8 @@ def test_retry_waits_five_seconds_for_an_untried_pod_to_go_first(world) -> None:
 
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
 def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expected) -> None:
-    """When a PDB's `disruptionsAllowed` drops to 0, the next eviction attempt should be due 30 s later. A PDB update
-    that leaves the value at 0 should not postpone that attempt.
+    """When a PDB blocks a pod's eviction, the library should count its default 30 s retry delay from when
+    `disruptionsAllowed` dropped to 0, and not from the PDB's latest update.
     """
     world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
@@ -83,8 +83,8 @@ def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expecte
 
 @pytest.mark.parametrize(("refusal", "expected"), [(BLOCKED, [SECOND]), (TIMED_OUT, [FIRST, SECOND])])
 def test_each_pod_is_tried_once_under_a_permanently_blocking_pdb(world, refusal, expected) -> None:
-    """When a PDB can never allow a disruption, each of its pods should still be picked for eviction until the server
-    has rejected it once. A webhook may react to the request by migrating the pod.
+    """When a PDB blocks permanently, the library should still let each pod's eviction reach the API server once. Some
+    operators, such as KubeVirt, take even a rejected eviction as the signal to move a pod.
     """
     world.index.set(needs_all_pods())
     respond(world, FIRST, refusal)
@@ -92,9 +92,9 @@ def test_each_pod_is_tried_once_under_a_permanently_blocking_pdb(world, refusal,
 
 
 @pytest.mark.parametrize(("healthy", "woken"), [(2, []), (1, ["n1"])])
-def test_node_is_enqueued_if_a_pdb_that_needs_all_its_pods_loses_one(world, healthy, woken) -> None:
-    """When a PDB that needs all its pods blocks a node's drain and its `currentHealthy` drops, the node should be
-    queued for a reconcile. The blocked pod may have completed.
+def test_node_is_enqueued_if_a_permanently_blocking_pdb_loses_a_healthy_pod(world, healthy, woken) -> None:
+    """When a PDB permanently blocks a pod's eviction and `currentHealthy` drops, the library should enqueue the pod's
+    node. The drop may mean that the pod has completed, and PDBs do not protect completed pods.
     """
     world.index.set(needs_all_pods())
     world.block("n1")

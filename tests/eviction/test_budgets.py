@@ -161,8 +161,8 @@ def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
     "namespace", ["def*", "default,shop", "!shop", "Shop", "a.b", "", "n" * 64, "a/../b"], ids=ascii
 )
 def test_invalid_namespace_is_rejected(namespace: str) -> None:
-    """When `PodRef` is given an invalid namespace such as `def*`, it should raise a ValueError. Otherwise the eviction
-    would get a 404, which looks like an already deleted pod.
+    """When a caller identifies a pod to evict with an invalid namespace such as `def*`, the library should raise a
+    ValueError. Otherwise the API server's 404 would look like an already deleted pod.
     """
     with pytest.raises(ValueError, match="which no namespace can be called"):
         PodRef(name="web-0", namespace=namespace, uid="u")
@@ -183,8 +183,8 @@ def test_valid_namespace_is_accepted() -> None:
 
 
 def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
-    """When a PDB and a pod come from an informer's cache as `KubeObject` instances, `BudgetIndex` and `PodRef.of`
-    should read the same fields from them as from dicts.
+    """When a pod and its blocking PDB are passed as informer objects (`KubeObject`) instead of dicts, the library
+    should still read the pod's labels and status and predict that its eviction is blocked.
     """
     objects = pytest.importorskip("informer.core.objects")
     import json
@@ -211,9 +211,9 @@ def test_pod_without_identity_is_rejected(missing: str) -> None:
         PodRef.of({"metadata": metadata})
 
 
-def test_stale_blocking_status_is_unknown() -> None:
-    """When a cached PDB that allows no disruption has had no update for over `probe_every` seconds,
-    `BudgetIndex.verdict` should return "unknown" instead of "blocked".
+def test_eviction_prediction_is_unknown_if_the_cached_pdb_is_too_old() -> None:
+    """When the cached copy of a blocking PDB is older than the configured maximum age, the library's prediction for a
+    pod's eviction should change from "blocked" to "unknown".
     """
     world = IndexHarness(probe_every=300)
     world.index.set(budget())
@@ -225,8 +225,8 @@ def test_stale_blocking_status_is_unknown() -> None:
     assert world.index.verdict(pod()) == "blocked"
 
 
-def test_invalid_pdb_makes_evictions_in_its_namespace_unpredictable(world: IndexHarness) -> None:
-    """When a namespace has an invalid PDB, asking `BudgetIndex` whether a pod there can be evicted should return
+def test_eviction_prediction_is_unknown_while_the_namespace_has_an_invalid_pdb(world: IndexHarness) -> None:
+    """When a caller asks whether a pod can be evicted and its namespace has an invalid PDB, the library should answer
     "unknown" until that PDB is fixed or deleted.
     """
 
@@ -339,8 +339,8 @@ def test_unrelated_pdbs_trigger_no_eviction_retry(world: IndexHarness) -> None:
     ids=["stale", "negative", "no status"],
 )
 def test_stale_or_malformed_pdb_status_triggers_no_eviction_retry(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When a PDB blocks an eviction and is then updated with an outdated `observedGeneration`, an empty status or a
-    negative `disruptionsAllowed`, the PDB cache should not trigger a retry.
+    """When an eviction is waiting for a PDB to allow a disruption, a PDB update with an unreliable status, such as an
+    outdated `observedGeneration`, should not trigger a retry.
     """
     world.index.set(budget())
     world.block("n1")
@@ -383,8 +383,8 @@ def test_eviction_rejected_before_its_pdb_is_cached_is_still_retried(world: Inde
 
 
 def test_pod_with_unknown_labels_waits_for_any_pdb_in_its_namespace(world: IndexHarness) -> None:
-    """When an eviction is blocked and the caller gave only the pod's name, namespace and UID, any PDB in that namespace
-    should trigger a retry by allowing a disruption. Without labels, selectors cannot be matched.
+    """When a pod's eviction is blocked and the library does not know the pod's labels, it should trigger a retry as
+    soon as any PDB in the pod's namespace allows a disruption.
     """
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
@@ -426,8 +426,8 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
     ],
 )
 def test_pdb_that_stops_covering_a_pod_mid_eviction_triggers_a_retry(world, before, method, changed, is_woken) -> None:
-    """When deleting a PDB or changing its selector unblocks a pod while its eviction's rejection is still in transit,
-    the retry should be due after just 1 s.
+    """When a PDB rejects an eviction, but is deleted or stops selecting the pod before the response arrives, the
+    library should schedule the retry after just 1 s.
     """
     for one in before:
         world.index.set(one)
@@ -442,9 +442,9 @@ def test_pdb_that_stops_covering_a_pod_mid_eviction_triggers_a_retry(world, befo
     assert world.take_woken() == []
 
 
-def test_stale_cached_pdb_triggers_no_immediate_reconcile(world: IndexHarness) -> None:
-    """When the API server rejects an eviction that the cached PDB allowed all along, the pod's node should not be
-    queued for an immediate reconcile. Otherwise a stale cache would cause a hot loop.
+def test_stale_cached_pdb_triggers_no_immediate_retry(world: IndexHarness) -> None:
+    """When the API server rejects an eviction although the cached PDB shows an allowed disruption, the library should
+    not trigger an immediate retry. Otherwise a stale cache would cause a hot loop.
     """
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -456,8 +456,8 @@ def test_stale_cached_pdb_triggers_no_immediate_reconcile(world: IndexHarness) -
 
 
 def test_one_allowed_disruption_enqueues_only_one_node(world: IndexHarness) -> None:
-    """When a PDB blocks evictions on three nodes and then allows one disruption, only one node should be queued for a
-    reconcile. Here, the PDB update arrives before the three 429 responses.
+    """When a PDB rejects evictions on three nodes, and then allows one disruption before those rejections reach the
+    client, the library should enqueue only one node for a retry.
     """
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
@@ -472,8 +472,8 @@ def test_one_allowed_disruption_enqueues_only_one_node(world: IndexHarness) -> N
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
 def test_disruption_is_not_wasted_on_a_node_that_stopped_waiting(world: IndexHarness, ended: str) -> None:
-    """When a PDB that blocked two nodes' drains allows one disruption, the node that is still blocked should be queued
-    for a reconcile, rather than one whose retry has already succeeded, for example.
+    """When a PDB has blocked two nodes' drains and only the second node is still waiting, the library should enqueue
+    only that node once the PDB allows a disruption.
     """
     world.index.set(budget())
     world.block("n1")
@@ -489,9 +489,9 @@ def test_disruption_is_not_wasted_on_a_node_that_stopped_waiting(world: IndexHar
     assert world.take_woken() == ["n2"]
 
 
-def test_disruption_is_not_wasted_on_a_node_that_is_no_longer_tracked(world: IndexHarness) -> None:
-    """When a PDB blocks two nodes' drains and the operator stops tracking the first, only the second should be queued
-    for a reconcile once the PDB allows one disruption.
+def test_disruption_is_not_wasted_on_a_node_that_is_no_longer_being_drained(world: IndexHarness) -> None:
+    """When a PDB blocks two nodes' drains and the operator gives up draining the first, the library should enqueue only
+    the second node once the PDB allows a disruption.
     """
     world.index.set(budget())
     world.block("n1")
@@ -514,8 +514,8 @@ def test_blocked_nodes_that_are_never_retried_leak_no_memory(world: IndexHarness
 
 
 def test_callback_can_query_cached_pdbs_without_a_deadlock(world: IndexHarness) -> None:
-    """When a PDB update in another thread unblocks a node and triggers the user's callback, that callback should be
-    able to query the cached PDBs without a deadlock.
+    """When a user registers a callback to learn that a PDB has stopped blocking a drain, that callback should be able
+    to query the cached PDBs without a deadlock.
     """
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
@@ -538,9 +538,9 @@ def test_callback_can_query_cached_pdbs_without_a_deadlock(world: IndexHarness) 
         (budget(allowed=1, currentHealthy=3, desiredHealthy=2), ["n1", "n2", "n3"]),
     ],
 )
-def test_unready_pods_are_retried_without_using_a_disruption(world, changed, woken) -> None:
-    """When a PDB starts to permit evicting unready pods, for example through `AlwaysAllow`, every node waiting to evict
-    such a pod should be queued for a reconcile, regardless of `disruptionsAllowed`.
+def test_all_unready_pods_are_retried_once_their_pdb_stops_protecting_them(world, changed, woken) -> None:
+    """When a PDB stops protecting unready pods, for example through `AlwaysAllow`, the library should trigger a retry
+    of every blocked eviction of an unready pod, even if `disruptionsAllowed` is 0.
     """
     world.index.set(budget(currentHealthy=1, desiredHealthy=2))
     for node, is_ready in [("n1", False), ("n2", True), ("n3", False)]:
@@ -550,8 +550,8 @@ def test_unready_pods_are_retried_without_using_a_disruption(world, changed, wok
 
 
 def test_unrelated_pdb_triggers_no_retry_if_the_blocking_pdb_is_uncached(world) -> None:
-    """When an eviction is blocked by a PDB that is not cached yet, and a PDB for other pods allows a disruption, the
-    PDB cache should not trigger a retry.
+    """When an eviction is blocked by a PDB that the library has not seen yet, an update to another workload's PDB
+    should not trigger a retry.
     """
     world.block("n1")
     world.index.set(budget("db", DB, allowed=1))
@@ -623,9 +623,9 @@ async def test_blocking_pdb_is_probed_periodically() -> None:
     assert any(one.outcome is Outcome.EVICTED for result in results for one in result.results), "the watch was dead"
 
 
-async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> None:
-    """When the cached PDB allows no disruption, `evict_node` should try one eviction after 30 s in case the cache is
-    stale. If that succeeds, the same call should evict the PDB's other pods too.
+async def test_all_pods_are_evicted_once_a_trial_eviction_succeeds(world: IndexHarness) -> None:
+    """When `evict_node` sends one trial eviction to see whether a PDB still blocks, and that eviction succeeds, it
+    should immediately evict the PDB's other pods too.
     """
     api = FakeApi()
     world.index.set(budget())
@@ -638,9 +638,9 @@ async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> No
     assert second.requeue == Requeue.DONE
 
 
-async def test_one_probe_covers_all_pods_of_a_pdb(world: IndexHarness) -> None:
-    """When one rejected eviction confirms that a PDB still blocks, `evict_node` should send no eviction for that PDB's
-    other pods, on any node.
+async def test_two_nodes_blocked_by_one_pdb_send_only_one_eviction(world: IndexHarness) -> None:
+    """When `evict_node` is called for each of two nodes whose pods share a blocking PDB, the calls should send only one
+    eviction in total. Its rejection shows that the other pods are blocked too.
     """
     api = FakeApi({f"web-{number}": pdb_rejection() for number in range(20)})
     world.index.set(budget())
@@ -694,8 +694,8 @@ async def test_next_pod_is_evicted_if_admission_denies_the_first_eviction(world,
 
 
 async def test_other_pods_of_a_blocking_pdb_are_not_tried_after_a_webhook_denial(world) -> None:
-    """When `evict_node` sends one eviction to check whether a PDB still blocks and a webhook denies that request, it
-    should not try the PDB's other pods in the same call.
+    """When a PDB allows no disruption and a webhook denies one pod's eviction, `evict_node` should still skip the PDB's
+    other pods. The denial is no sign that the PDB has stopped blocking.
     """
     api = FakeApi({"web-0": WEBHOOK_DENIAL})
     world.index.set(budget())
@@ -719,8 +719,8 @@ async def test_other_pods_of_a_blocking_pdb_are_not_tried_after_a_webhook_denial
 async def test_empty_selector_depends_on_the_api_version(
     resource: Resource, fed: str, verdict: str, evicted: bool
 ) -> None:
-    """When a PDB has an empty selector, `BudgetIndex` should treat it as covering all pods in policy/v1 and none in
-    policy/v1beta1, as Kubernetes does. If the version is unknown, it should not guess.
+    """When a PDB has an empty selector and allows no disruption, the library should predict that an eviction is
+    "blocked" in policy/v1 and "allowed" in policy/v1beta1. Without an API version, it should answer "unknown".
     """
     async with FakeApiServer([PODS, resource], bookmark_period=None) as server, server.api_client() as api:
         FakeEvictions(server, budgets=resource)

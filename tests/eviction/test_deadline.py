@@ -108,8 +108,10 @@ def test_backward_clock_does_not_extend_the_deadline() -> None:
     assert deadline.remaining() == 10
 
 
-def test_zero_timeout_is_unlimited_or_expired_as_chosen() -> None:
-    """When the timeout is zero, a `Deadline` should be unlimited by default, and expired with `zero="expired"`."""
+def test_zero_timeout_means_no_time_limit_by_default() -> None:
+    """When a drain's deadline is built from a timeout of zero, it should by default mean no time limit. If the caller
+    passes `zero="expired"`, the deadline should count as already passed.
+    """
     assert not Deadline.since(START, 0, now=START).expired
     assert Deadline.since(START, 0, zero="expired", now=START).expired
 
@@ -183,8 +185,8 @@ def test_the_real_clocks_are_the_default() -> None:
 
 
 def test_a_timer_that_fires_a_moment_early_finds_the_deadline_expired(clock) -> None:
-    """When less than a microsecond remains, a `Deadline` should count as expired, so that a timer that fires slightly
-    early causes no extra reconcile.
+    """When a timer is set for a drain's deadline and fires less than a microsecond early, the deadline should already
+    count as expired.
     """
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(10 - 1e-7)

@@ -27,7 +27,7 @@ def test_public_names_are_sorted_and_documented() -> None:
 
 def test_throttle_docstring_explains_in_memory_state() -> None:
     """When a user reads the docstring of `EvictionThrottle`, the text should explain that eviction retry delays are
-    kept only in memory, and that losing them costs one immediate attempt.
+    kept only in memory, so a restart causes one early retry for each blocked node.
     """
     text = eviction.EvictionThrottle.__doc__ or ""
     for word in ("in memory", "Losing it", "one immediate attempt", "annotation"):

@@ -78,9 +78,9 @@ async def test_blocked_node_is_tried_once_per_interval() -> None:
 
 
 @pytest.mark.parametrize("latency", [0.0, 0.7], ids=["at once", "answers take 0.7 s"])
-async def test_a_healthy_neighbour_is_as_fast_as_without_the_blocked_node(latency: float) -> None:
-    """When a PDB blocks one node, an operator that uses `evict_node` should evict pods on other nodes just as quickly
-    as without the blocked node.
+async def test_blocked_node_does_not_delay_evictions_on_other_nodes(latency: float) -> None:
+    """When an operator drains several nodes with `evict_node` and a PDB blocks one of them, evictions on the other
+    nodes should not be delayed.
     """
 
     async def slow() -> Response:

@@ -254,7 +254,7 @@ async def test_api_object_is_accepted_as_a_client(api: FakeApi) -> None:
 )
 async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> None:
     """When `evict` or `evict_node` is given something other than an API client, such as a URL, it should raise a
-    TypeError. The mistake should not delay later evictions on that node.
+    TypeError instead of recording a failed eviction.
     """
     throttle = EvictionThrottle()
     with pytest.raises(TypeError, match=r"cannot evict with this client: .*ApiClient.*kubernetes_asyncio"):
@@ -300,8 +300,8 @@ async def test_rejected_v1_falls_back_to_v1beta1() -> None:
 
 
 async def test_unhashable_client_skips_discovery() -> None:
-    """When a client is unhashable, so that its API discovery result cannot be cached, `evict` should send the eviction
-    without a discovery request.
+    """When an API client is unhashable, `evict` should still evict the pod, but skip discovering the Eviction API's
+    version. That version is cached with the client as a dict key.
     """
 
     @frozen(eq=True, unsafe_hash=False)
@@ -328,11 +328,11 @@ async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: Evi
     assert result.message == "n1: 1 pod not evicted: default/b (disruption budget web allows no disruption)"
 
 
-async def test_throttled_pass_sends_nothing_and_keeps_its_message(
+async def test_call_before_the_retry_is_due_sends_nothing_and_repeats_its_message(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When `evict_node` is called again during a node's retry delay, it should send no request and return the same
-    message as the previous call.
+    """When a node's evictions were rejected and `evict_node` is called again before their retry is due, it should send
+    no request and return the same status message as before.
     """
     api.answers = {"a": pdb_rejection(), "b": pdb_rejection("db"), "c": OVERLOAD}
     pods = [pod("a"), pod("b"), pod("c")]
@@ -350,8 +350,8 @@ async def test_throttled_pass_sends_nothing_and_keeps_its_message(
 async def test_successful_eviction_clears_the_retry_state_of_its_node(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When `evict_node` succeeds in evicting a pod that a PDB blocked earlier, it should discard the node's retry state
-    and request no requeue.
+    """When `evict_node` retries a pod that a PDB blocked earlier and the eviction succeeds, it should forget the
+    earlier rejection and tell the caller that no further retry is needed.
     """
     api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
@@ -376,9 +376,9 @@ async def test_retry_delay_is_dropped_once_no_pod_is_left_to_evict(
     assert throttle.peek("n1") is None
 
 
-async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the drain's deadline is 10 s away, `evict_node` should request a requeue after 10 s instead of the usual 30
-    s. It should request that requeue even if every eviction succeeded.
+async def test_drain_deadline_shortens_the_retry_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a PDB blocks an eviction and the drain times out in 10 s, `evict_node` should ask to be called again after
+    10 s instead of the usual 30 s.
     """
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -471,9 +471,11 @@ async def test_concurrent_calls_for_one_node_evict_each_pod_once(api: FakeApi, t
     assert len(api.evictions) == 2
 
 
-async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod matches two PDBs (retried after 300 s) and another pod is blocked by a single PDB (retried after 30
-    s), `evict_node` should request a requeue after 30 s.
+async def test_pod_with_two_pdbs_does_not_delay_the_retry_of_another_pod(
+    api: FakeApi, throttle: EvictionThrottle
+) -> None:
+    """When two evictions on a node fail with different retry delays, `evict_node` should return the shorter delay. An
+    ordinary PDB rejection is retried after 30 s, and a pod with two PDBs after 300 s.
     """
     api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)
@@ -511,9 +513,8 @@ def test_message_about_blocked_evictions_is_short_and_stable() -> None:
 
 @pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, pdb_rejection()], ids=["evicted", "overload", "budget"])
 async def test_overload_message_does_not_name_pods_of_another_node(throttle, other_response) -> None:
-    """When an overloaded API server rejects an eviction on one node, an `evict_node` call for a second node should
-    report only "the API server is overloaded". An overload pauses all nodes, but the message must not name the first
-    node's pods.
+    """When `evict_node` postpones a node's evictions because an eviction on another node found the API server
+    overloaded, its message should say "the API server is overloaded" without naming the other node's pods.
     """
     api = FakeApi({"web-0": OVERLOAD, "web-1": other_response})
     pods = [pod("web-0"), pod("web-1")]
@@ -542,9 +543,9 @@ async def test_the_message_omits_an_unknown_pdb_name(throttle) -> None:
     assert result.message == "n1: 1 pod not evicted: default/web-0 (disruption budget allows no disruption)"
 
 
-async def test_terminating_pod_is_not_reported_as_blocked_at_the_deadline(throttle) -> None:
-    """When a slow eviction uses up the deadline before `evict_node` reaches an already terminating pod, that pod should
-    still be reported as terminating, and not as a failure.
+async def test_terminating_pod_is_still_reported_as_terminating_after_a_timeout(throttle) -> None:
+    """When `evict_node` times out before it gets to a pod that is already terminating, it should report that pod as
+    terminating, and not as a failed eviction.
     """
     api = FakeApi({"a": lambda: asyncio.sleep(25)})
     deadline = Deadline.since(START, 10, now=START, clock=asyncio.get_running_loop().time)

@@ -92,7 +92,9 @@ async def test_old_server_gets_v1beta1_evictions() -> None:
         assert evictions.evicted == ["default/db-0"]
 
 
-async def test_invalid_utf8_body_is_classified(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
+async def test_pdb_rejection_is_recognized_despite_invalid_utf8(
+    server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
+) -> None:
     """When a PDB blocks an eviction and the 429's body contains invalid UTF-8, `evict` should still report a PDB as the
     cause.
     """
@@ -152,11 +154,11 @@ async def test_pod_is_evicted_within_two_seconds_after_its_pdb_unblocks(
     assert posts(server) == 2
 
 
-async def test_ten_nodes_share_one_budget_without_a_storm(
+async def test_ten_nodes_sharing_a_pdb_are_drained_with_few_requests(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When ten nodes each have one pod of a PDB that allows a disruption every five seconds, `evict_node` should evict
-    all ten pods within a minute, using at most twenty eviction requests.
+    """When ten pods on ten nodes share a PDB that allows a disruption every five seconds, draining the nodes with
+    `evict_node` should take at most a minute and twenty eviction requests.
     """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))

@@ -44,7 +44,7 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 # ---------------------------------------------------------------- a refused node
 
 
-async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
+async def test_blocked_nodes_retry_every_30_seconds_without_delaying_other_nodes(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When an operator reconciles three nodes every 2 s and a PDB blocks two of them, each blocked node should be
@@ -208,9 +208,9 @@ async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, a
     assert len(posts(server)) > 100
 
 
-async def test_a_call_in_flight_at_the_limit_is_cancelled(server: FakeApiServer, api: ApiClient) -> None:
-    """When an eviction is still in flight at the deadline, `evict_node` should return at that moment and close the
-    connection.
+async def test_eviction_in_flight_is_cancelled_when_the_drain_times_out(server: FakeApiServer, api: ApiClient) -> None:
+    """When `evict_node` is given a deadline and an eviction request is still unanswered at that time, it should return
+    immediately and close the connection.
     """
     FakeEvictions(server)
     server.faults.add(match(subresource="eviction"), faults.Delay(25))
@@ -251,7 +251,7 @@ ANSWERS = {
 
 
 @pytest.mark.parametrize(("answer", "kind", "wait"), ANSWERS.values(), ids=ANSWERS)
-async def test_each_response_gets_its_kind_and_delay(
+async def test_eviction_response_determines_the_reported_cause_and_retry_delay(
     server: FakeApiServer, api: ApiClient, answer: faults.Answer, kind: str, wait: float | None
 ) -> None:
     """When the API server responds to an eviction, `evict_node` should classify the response and choose a requeue

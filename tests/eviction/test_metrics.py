@@ -53,8 +53,8 @@ async def test_eviction_metrics_have_no_node_or_pod_labels() -> None:
 
 
 async def test_metrics_count_evictions_rejected_or_postponed_by_overload() -> None:
-    """When API server overload causes one eviction to be rejected and another to be postponed, the metrics should count
-    the first with `result="overloaded"` and the second with `reason="overload"`.
+    """When an overloaded API server rejects one eviction and `evict_node` therefore postpones the next, the Prometheus
+    counter `eviction_attempts_total` should count the first and `eviction_throttled_total` the second.
     """
     registry, throttle = CollectorRegistry(), EvictionThrottle(30, clock=Clock())
     metrics = EvictionMetrics(registry, throttle=throttle)
@@ -66,8 +66,8 @@ async def test_metrics_count_evictions_rejected_or_postponed_by_overload() -> No
 
 
 def test_unblocked_nodes_that_are_never_retried_leak_no_memory() -> None:
-    """When PDBs unblock 10,000 nodes that are never retried, `EvictionMetrics` should not leak memory. It stores the
-    time at which each node was unblocked, and should drop those older than ten minutes.
+    """When `EvictionMetrics` is timing how quickly drains resume after a PDB stops blocking, and 10,000 drains never
+    resume, it should discard their timestamps after ten minutes instead of leaking memory.
     """
     clock = Clock()
     metrics = EvictionMetrics(CollectorRegistry(), throttle=EvictionThrottle(30, clock=clock))

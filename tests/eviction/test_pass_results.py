@@ -34,8 +34,8 @@ def test_elapsed_time_is_subtracted_from_delays() -> None:
 
 @given(st.lists(st.tuples(st.floats(0, 1000), st.floats(0.001, 1000)), min_size=1), st.floats(0, 1000))
 def test_requeue_that_is_due_first_wins(reports: list[tuple[float, float]], rest: float) -> None:
-    """When a reconcile requests several requeues at different moments, the one that is due first should win. If that
-    requeue is already overdue, the delay should be zero.
+    """When one reconcile handles several nodes and each asks for a requeue, the reconcile should be requeued at the
+    earliest due time. Each delay counts from the moment it was requested.
     """
     clock = Clock(0.0)
     results = PassResults(clock=clock)
@@ -59,8 +59,8 @@ def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay() -> None
 
 @pytest.mark.parametrize("by", ["add", "collect", "report"])
 def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> None:
-    """When a reconcile is draining a node and the drain times out midway, the reconcile's result should be an immediate
-    requeue, even if a minimum requeue delay is configured. This should happen only once.
+    """When a drain's deadline passes in the middle of a reconcile, the reconcile should be requeued immediately so that
+    the controller can handle the timeout, even if a minimum requeue delay is configured.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -86,8 +86,8 @@ def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> N
 
 
 def test_nested_results_keep_their_deadline() -> None:
-    """When a reconcile result for a drain that times out in 3 s is merged into another result, the merged result should
-    requeue after 3 s, even if it normally waits at least 5 s.
+    """When a controller combines requeue requests per node pool and then per cluster, a drain timeout in 3 s should
+    still cause a requeue in 3 s, overriding the cluster's 5 s minimum delay.
     """
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
@@ -97,8 +97,8 @@ def test_nested_results_keep_their_deadline() -> None:
 
 
 def test_exception_for_a_node_causes_a_requeue() -> None:
-    """When `PassResults.collect` catches an exception from the code that drains a node, it should request a requeue
-    after 30 s, or sooner if the drain times out before then.
+    """When the library catches an exception from a user's code for draining one node, it should request a retry after
+    30 s, or at the drain's deadline if that comes first.
     """
     clock = Clock()
     results = PassResults(clock=clock)
@@ -111,8 +111,8 @@ def test_exception_for_a_node_causes_a_requeue() -> None:
 
 
 def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
-    """When reconciling a node keeps raising past its drain deadline, the retries should not become a hot loop. The
-    reconcile during which the deadline expires is requeued immediately, but the next one after 30 s.
+    """When a reconcile raises an exception for a node whose drain timed out in an earlier reconcile, it should be
+    requeued after the usual 30 s. Immediate requeues would cause a hot loop.
     """
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -128,8 +128,8 @@ def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
 
 
 def test_exception_keeps_all_reported_requeues() -> None:
-    """When code inside a `with PassResults.collect(node)` block requests a requeue and then raises, the exception
-    should be caught and recorded, and the requeue should still apply.
+    """When a reconcile handles several nodes, and the code for one node requests a requeue and then raises, the library
+    should record the exception and still honor that requeue.
     """
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
@@ -147,8 +147,8 @@ def test_exception_keeps_all_reported_requeues() -> None:
 
 
 def test_two_exceptions_for_one_node_are_both_reported() -> None:
-    """When the `PassResults.collect` context manager catches two exceptions for the same node during one reconcile, it
-    should keep both in an ExceptionGroup instead of overwriting the first.
+    """When the library catches two exceptions for the same node during one reconcile, it should report both to the
+    caller in an ExceptionGroup instead of losing the first.
     """
     results = PassResults(clock=Clock())
     for text in ("one", "two"):
@@ -222,8 +222,8 @@ async def test_cancelled_reconcile_does_not_continue_with_the_next_node() -> Non
 def test_requeue_delay_stays_within_its_limits_unless_a_deadline_is_sooner(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
-    """When a reconcile that drains a node requests a requeue, the delay should be clamped to the configured minimum and
-    maximum. If the drain times out sooner, the requeue should come at that timeout.
+    """When a controller configures a minimum and a maximum requeue delay, every delay should be clamped to that range.
+    Only a drain that is about to time out may be requeued sooner than the minimum.
     """
     deadline = None
     if left is not None:
@@ -242,9 +242,9 @@ def test_requeue_delay_stays_within_its_limits_unless_a_deadline_is_sooner(
 
 
 @pytest.mark.parametrize("bounds", [{"floor": -1}, {"floor": math.nan}, {"ceiling": True}, {"floor": 5, "ceiling": 2}])
-def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
-    """When a minimum or maximum requeue delay is invalid, such as `floor=-1`, `PassResults` should raise a ValueError
-    that names the argument. That class combines the requeues of one reconcile.
+def test_invalid_minimum_or_maximum_requeue_delay_is_rejected(bounds: dict[str, Any]) -> None:
+    """When a caller configures an invalid minimum or maximum requeue delay, as in `PassResults(floor=-1)`, the
+    constructor should raise a ValueError that names the argument.
     """
     with pytest.raises(ValueError, match=r"floor|ceiling"):
         PassResults(**bounds)
@@ -252,8 +252,8 @@ def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
 def test_drain_timeout_shortens_the_requeue_delay_of_another_drain(clock, block_seconds, expected) -> None:
-    """When one reconcile drains two nodes, a 60 s requeue requested for one should be brought forward to when the
-    other's drain times out, even though that drain requested no requeue.
+    """When one reconcile drains two nodes, where node A times out in 10 s and node B wants a retry in 60 s, the
+    reconcile should be requeued at node A's timeout.
     """
     results = PassResults(floor=5, clock=clock)
     results.add("b", Requeue.after(60))
@@ -263,8 +263,8 @@ def test_drain_timeout_shortens_the_requeue_delay_of_another_drain(clock, block_
 
 
 def test_unset_or_expired_timeout_keeps_the_requeue_delay_of_another_drain(clock) -> None:
-    """When one reconcile drains two nodes and only one drain requests a requeue, the other drain's timeout should not
-    shorten that delay if it is unset or has already expired.
+    """When a reconcile skips node A and requests a 60 s requeue for node B, an unset or already expired drain timeout
+    on node A should not shorten the 60 s.
     """
     expired = Deadline.since(START, 10, now=START, clock=clock)
     results = PassResults(clock=clock)
@@ -277,8 +277,8 @@ def test_unset_or_expired_timeout_keeps_the_requeue_delay_of_another_drain(clock
 
 
 def test_upcoming_drain_timeout_alone_causes_no_requeue(clock) -> None:
-    """When one reconcile drains two nodes, and one drain is done while the other reports no result, there should be no
-    requeue, even if the second drain has a timeout coming up.
+    """When a reconcile finishes draining one node and skips another, it should not be requeued merely because the
+    skipped node's drain has a deadline coming up. That node may already be drained.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.DONE)
@@ -288,14 +288,14 @@ def test_upcoming_drain_timeout_alone_causes_no_requeue(clock) -> None:
 
 
 def test_number_in_place_of_a_requeue_raises_type_error() -> None:
-    """When a caller requests a requeue with a plain number instead of a `Requeue` object, the call should raise a
-    TypeError that suggests `Requeue.after(seconds)`.
+    """When a caller passes a requeue delay to `PassResults.add` as a plain number, the method should raise a TypeError
+    that suggests writing `Requeue.after(seconds)`.
     """
     with pytest.raises(TypeError, match=r"^requeue must be a Requeue or None, not int; .*Requeue\.after\(seconds\)"):
         PassResults().add("a", 30)  # type: ignore[arg-type]  # the mistake under test
 
 
-def test_equal_bounds_give_a_fixed_delay(clock) -> None:
+def test_equal_minimum_and_maximum_give_a_fixed_requeue_delay(clock) -> None:
     """When the minimum and maximum requeue delays are both set to 5 s, a reconcile that requests an immediate requeue
     should be requeued after 5 s.
     """
@@ -314,9 +314,9 @@ def test_finished_node_does_not_cancel_the_requeue_of_another(clock) -> None:
     assert results.requeue == Requeue.after(5)
 
 
-def test_short_elapsed_time_on_an_injected_clock_shortens_the_requeue_delay(clock) -> None:
-    """When a reconcile requests a requeue after 1 s and a fake clock then advances by a fraction of a second, the
-    remaining delay should shrink by exactly that fraction.
+def test_requeue_delay_counts_down_exactly_on_a_fake_clock(clock) -> None:
+    """When a reconcile requests a requeue after 1 s and then runs for another 1/16 s on a fake clock, it should be
+    requeued after exactly 15/16 s.
     """
     results = PassResults(clock=clock)
     results.add("a", Requeue.after(1))

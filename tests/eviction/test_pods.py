@@ -73,7 +73,9 @@ def test_pods_are_selected_as_in_kubectl(
 
 
 def test_client_models_are_selected_like_dicts() -> None:
-    """When pods are `V1Pod` models instead of dicts, `pods_to_evict` should apply the same rules to them."""
+    """When pods are `V1Pod` objects instead of dicts, `pods_to_evict` should still select a ReplicaSet's pod for
+    eviction, and raise a ValueError for a pod with an `emptyDir` volume.
+    """
     owner = V1OwnerReference(api_version="apps/v1", kind="ReplicaSet", name="x", uid="x", controller=True)
     meta = V1ObjectMeta(name="a", namespace="shop", uid="u", owner_references=[owner])
     volume = V1Volume(name="tmp", empty_dir=V1EmptyDirVolumeSource())

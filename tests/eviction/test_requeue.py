@@ -34,8 +34,8 @@ REQUEUES = st.one_of(st.none(), st.just(Requeue.DONE), st.just(Requeue.NOW), st.
     ],
 )
 def test_non_positive_delay_means_now(delay: Any, expected: float) -> None:
-    """When `Requeue.after` is given a zero or negative delay, it should return `Requeue.NOW`. A positive delay should
-    be kept, however small.
+    """When a reconcile asks to run again with `Requeue.after(delay)`, a zero or negative delay should mean
+    "immediately" rather than "never". A positive delay should be kept, however small.
     """
     assert Requeue.after(delay).delay == expected
     assert (Requeue.after(delay) == Requeue.NOW) is (expected == 0)
@@ -74,7 +74,9 @@ def test_from_result_follows_controller_runtime(requeue_after: float, requeue: b
 
 
 def test_requeues_have_no_order_and_no_negative_delay() -> None:
-    """When two `Requeue` objects are compared with `<`, or `Requeue(-1.0)` is constructed, it should raise."""
+    """When a caller compares two reconcile results (`Requeue` objects) with `<`, the comparison should raise a
+    TypeError. Constructing a result with a negative delay, `Requeue(-1.0)`, should raise a ValueError.
+    """
     with pytest.raises(TypeError):
         Requeue.NOW < Requeue.DONE  # type: ignore[operator]  # noqa: B015 - the mistake under test
     with pytest.raises(ValueError, match="at least 0"):
@@ -97,8 +99,8 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
 
 
 def test_earliest_requeue_wins_in_any_order() -> None:
-    """When several requeue requests are combined into one reconcile result, the shortest delay should win regardless of
-    their order. A tie should always be broken the same way.
+    """When one reconcile handles several nodes and they ask for different requeue delays, the reconcile should be
+    requeued after the shortest delay, whatever the order of the nodes.
     """
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
@@ -112,8 +114,8 @@ def test_earliest_requeue_wins_in_any_order() -> None:
 
 @pytest.mark.parametrize("items", [(), (None,), (None, Requeue.DONE)])
 def test_combining_no_requeue_requests_gives_no_requeue(items: tuple[Requeue | None, ...]) -> None:
-    """When nothing in a reconcile requests a requeue, the combined result should be `Requeue.DONE`, which means no
-    requeue.
+    """When a reconcile collects requeue requests from the nodes that it handles and no node asks for a requeue, the
+    reconcile should not be requeued.
     """
     assert soonest(*items) == Requeue.DONE
     results = PassResults()
@@ -173,8 +175,8 @@ print(NodeResult("n1", Requeue.DONE, blocked, None).message)
 
 @pytest.mark.long
 def test_requeues_and_messages_do_not_depend_on_the_hash_seed() -> None:
-    """When a script passes nodes and pods to the eviction library in set order and prints the resulting requeue and
-    status message, its output should be identical for different values of `PYTHONHASHSEED`.
+    """When the same blocked nodes and pods reach the eviction library in a different order, its requeue delay and
+    status message should stay the same. The test varies the order with `PYTHONHASHSEED`.
     """
     seen = {
         subprocess.run(

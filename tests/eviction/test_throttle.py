@@ -43,11 +43,9 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 # ---------------------------------------------------------------- one key
 
 
-def test_requesting_a_retry_that_is_already_due_keeps_the_blocked_duration(
-    throttle: EvictionThrottle, clock: Clock
-) -> None:
-    """When a PDB keeps blocking a node's drain and the caller requests a retry that is due anyway, the eviction rate
-    limiter should still remember how long the node has been blocked.
+def test_releasing_an_expired_delay_keeps_the_blocked_duration(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When `EvictionThrottle.release` is called to end a node's eviction backoff, but the backoff has already expired,
+    the throttle should not forget how long that node's drain has been blocked.
     """
     block(throttle, "n1")
     clock.advance(30.001)
@@ -80,9 +78,9 @@ def test_retry_is_allowed_exactly_when_the_interval_ends(throttle: EvictionThrot
 
 
 @pytest.mark.parametrize("start", [0.1, 1000.3, 86399.7])
-def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> None:
-    """When the clock advances 300 times by 0.1 s, the throttle should treat a 30 s retry delay as over, despite
-    floating-point rounding.
+def test_float_rounding_does_not_prolong_the_retry_delay(start: float) -> None:
+    """When a rejected eviction must wait 30 s and the clock advances 300 times by 0.1 s, `EvictionThrottle` should
+    allow the retry despite floating-point rounding.
     """
     clock = Clock(start)
     throttle = EvictionThrottle(30, clock=clock)
@@ -117,7 +115,7 @@ def test_blocked_node_does_not_delay_other_nodes(throttle: EvictionThrottle) -> 
 
 
 @pytest.mark.parametrize("first", ["refused", "succeeded"])
-def test_rejection_overrides_success_within_one_drain_attempt(throttle: EvictionThrottle, first: str) -> None:
+def test_partly_blocked_drain_attempt_delays_the_retry(throttle: EvictionThrottle, first: str) -> None:
     """When an attempt to drain a node evicts one pod but a PDB blocks another, `EvictionThrottle` should delay the next
     attempt, whichever result is reported first.
     """
@@ -150,8 +148,8 @@ def test_attempt_without_a_reported_outcome_delays_the_retry(
 
 
 def test_exception_after_success_delays_the_retry(throttle: EvictionThrottle) -> None:
-    """When a caller tells the rate limiter that a node's evictions succeeded but then raises inside the limiter's
-    `with` block, the limiter should count a failure and delay the next attempt.
+    """When an attempt to drain a node reports success but then raises an exception, `EvictionThrottle` should treat the
+    attempt as failed and delay the next one.
     """
 
     def attempt() -> None:
@@ -256,9 +254,9 @@ LOSSES = {
 
 
 @pytest.mark.parametrize("lose_entry", LOSSES.values(), ids=LOSSES)
-def test_successful_attempt_needs_no_requeue_after_its_node_is_forgotten(throttle, clock, lose_entry) -> None:
-    """When a node's evictions have succeeded and the caller asks whether to requeue, the answer should be no, even if
-    the eviction rate limiter has since dropped or replaced its record of that node.
+def test_successful_attempt_needs_no_requeue_after_throttle_state_is_dropped(throttle, clock, lose_entry) -> None:
+    """When an attempt to drain a node has succeeded, its result should remain "do not requeue", even after
+    `EvictionThrottle` drops or replaces the backoff state that it keeps for that node.
     """
     with take(throttle, "n1") as permit:
         permit.succeeded()
@@ -267,9 +265,9 @@ def test_successful_attempt_needs_no_requeue_after_its_node_is_forgotten(throttl
 
 
 @pytest.mark.parametrize("fails_by", ["a rejection", "an exception"])
-def test_failed_attempt_is_requeued_after_its_node_is_forgotten(throttle, fails_by) -> None:
-    """When one eviction on a node succeeds and the next fails, the caller should be told to requeue immediately if the
-    rate limiter has forgotten the node in between. The success must not hide the failure.
+def test_partly_failed_attempt_is_requeued_even_if_its_backoff_was_reset(throttle, fails_by) -> None:
+    """When an attempt to drain a node evicts one pod and fails on the next, the attempt should ask for a requeue, even
+    if `EvictionThrottle.forget` reset the node's backoff in between.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.succeeded()
@@ -283,7 +281,7 @@ def test_failed_attempt_is_requeued_after_its_node_is_forgotten(throttle, fails_
 # ---------------------------------------------------------------- several at once, and late answers
 
 
-async def test_fifty_tasks_get_one_permit(throttle: EvictionThrottle) -> None:
+async def test_only_one_of_fifty_concurrent_tasks_may_evict_from_a_node(throttle: EvictionThrottle) -> None:
     """When fifty tasks call `EvictionThrottle.acquire` for the same node at once, only one should be allowed to evict."""
 
     async def one() -> bool:
@@ -350,9 +348,9 @@ def test_result_of_a_timed_out_attempt_is_ignored_once_another_begins(
         assert after.retry_in <= before.retry_in
 
 
-def test_late_rejection_does_not_restore_a_forgotten_node(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt to drain a node times out and the caller removes the node from `EvictionThrottle`, a late
-    rejection from that attempt should not add the node again.
+def test_timed_out_attempt_does_not_restart_a_backoff_that_was_reset(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When `EvictionThrottle.forget` has reset a node's eviction backoff, an old, timed-out drain attempt should not
+    put the node back into backoff by reporting a blocked eviction.
     """
     late = take(throttle, "n1")
     clock.advance(120)
@@ -362,9 +360,9 @@ def test_late_rejection_does_not_restore_a_forgotten_node(throttle: EvictionThro
     assert throttle.snapshot() == []
 
 
-def test_late_rejection_counts_only_for_the_newest_attempt(throttle: EvictionThrottle) -> None:
-    """When an attempt to drain a node evicts one pod and is later blocked on another, the eviction rate limiter should
-    delay retries only if no newer attempt on that node has begun.
+def test_only_the_newest_drain_attempt_can_start_a_backoff(throttle: EvictionThrottle) -> None:
+    """When two attempts to drain the same node overlap and each reports a blocked eviction, `EvictionThrottle` should
+    ignore the older attempt and back off only for the newer one.
     """
     first = take(throttle, "n1")
     first.succeeded()
@@ -396,8 +394,8 @@ PRUNE_STEPS = ("mark", "list", "acquire", "refuse", "prune")
 @pytest.mark.parametrize("order", [o for o in itertools.permutations(PRUNE_STEPS) if o.index("mark") < o.index("list") < o.index("prune") and o.index("acquire") < o.index("refuse")], ids="-".join)  # fmt: skip
 @pytest.mark.parametrize("known", [True, False], ids=["known before", "new"])
 def test_prune_keeps_a_node_that_is_newer_than_the_node_list(clock: Clock, order: tuple[str, ...], known: bool) -> None:
-    """When `EvictionThrottle.prune` drops the retry delays of nodes that are missing from a node list, it should spare
-    a node whose eviction was rejected after the listing began. That node may be newer than the list.
+    """When a controller lists nodes and calls `EvictionThrottle.prune` to clean up after deleted ones, a node created
+    just after the listing should not lose its eviction backoff.
     """
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "left")
@@ -550,8 +548,8 @@ def test_rate_limiter_cost_does_not_grow_with_the_number_of_nodes() -> None:
 @pytest.mark.parametrize("pass_seconds", [15, 600])
 @pytest.mark.parametrize("options", [{}, {"max_interval": 5}, {"factor": 2, "max_interval": 5}])
 def test_blocked_duration_keeps_counting_between_infrequent_retries(clock, options, pass_seconds) -> None:
-    """When a node's rejected evictions are retried as rarely as every ten minutes, `EvictionThrottle` should still
-    report the node as blocked since the first rejection.
+    """When a PDB keeps blocking a node's drain, `EvictionThrottle` should measure the time spent blocked from the very
+    first attempt, even if attempts are ten minutes apart.
     """
     throttle = EvictionThrottle(5, clock=clock, **options)
     for _ in range(20):
@@ -575,8 +573,12 @@ def test_blocked_nodes_that_are_never_retried_are_dropped_from_memory(throttle, 
 
 
 @pytest.mark.parametrize("jump", [-86400.0, 86400.0, -3600.0, 3600.0])
-def test_wall_clock_jumps_change_nothing(monkeypatch: pytest.MonkeyPatch, clock: Clock, jump: float) -> None:
-    """When the wall clock jumps forward or back by an hour or a day, a node's retry delay should still last 30 s."""
+def test_wall_clock_jump_does_not_change_the_retry_delay(
+    monkeypatch: pytest.MonkeyPatch, clock: Clock, jump: float
+) -> None:
+    """When a rejected eviction must wait 30 s for its retry, a jump of the wall clock should neither shorten nor
+    lengthen the wait.
+    """
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "n1")
     real = time.time
@@ -655,9 +657,9 @@ def test_deleted_pod_causes_no_retry_delay(throttle: EvictionThrottle, kind: Ref
 
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
-def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
-    """When a caller is draining a node and finds one pod already deleted, the eviction rate limiter should keep other
-    callers away from that node, because more pods may remain to be evicted.
+def test_node_stays_reserved_when_a_drain_finds_a_pod_already_deleted(throttle, kind) -> None:
+    """When a task that is draining a node finds one pod already deleted, `EvictionThrottle` should still prevent a
+    concurrent drain of that node. The task may have more pods to evict.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(kind))
@@ -667,8 +669,8 @@ def test_a_pod_that_is_gone_does_not_end_the_attempt(throttle, kind) -> None:
 
 
 def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
-    """When every attempt to drain a node finds one pod already deleted and another blocked by a PDB, exponential
-    backoff between attempts should keep growing: 10, 20, 40 s.
+    """When a PDB keeps blocking a drain, `EvictionThrottle` should keep doubling the retry delay, even if each attempt
+    also finds a pod already deleted, which normally counts as a success.
     """
     throttle = EvictionThrottle(10, factor=2, clock=clock)
     for delay in (10, 20, 40):
@@ -680,8 +682,8 @@ def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
 
 
 def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
-    """When an attempt to drain a node finds only pods that are already deleted, `EvictionThrottle` should count it as a
-    success, with no requeue and no retry delay.
+    """When an eviction fails only because the pod is already deleted, `EvictionThrottle` should treat it as a success
+    and not delay further evictions from that node.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -693,8 +695,8 @@ def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
 
 
 def test_exception_after_a_deleted_pod_delays_the_retry(throttle) -> None:
-    """When the code that drains a node raises, the eviction rate limiter should delay the retry by 30 s, even if the
-    only pod tried so far was already gone.
+    """When an attempt to drain a node finds a pod already deleted and then raises, `EvictionThrottle` should delay the
+    retry. A deleted pod counts as a success, but must not hide the exception.
     """
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -815,8 +817,8 @@ def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, cl
 
 
 def test_pdb_rejection_is_still_reported_during_an_overload(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a PDB blocks a node's drain and the API server then becomes overloaded, `EvictionThrottle` should keep
-    reporting the PDB's rejection for that node, so that status conditions do not flap.
+    """When a PDB blocks a node's drain and the API server then becomes overloaded, `EvictionThrottle.acquire` should
+    still return the PDB error as that node's last error. Otherwise status conditions would flap.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -826,8 +828,8 @@ def test_pdb_rejection_is_still_reported_during_an_overload(throttle: EvictionTh
 
 
 def test_pdb_rejection_is_still_reported_if_an_overload_postpones_the_retry(throttle, clock) -> None:
-    """When an API server overload postpones the retry of an eviction that a PDB rejected, `EvictionThrottle` should
-    still report the PDB's rejection and how long the node has been blocked.
+    """When a PDB-blocked drain is due for a retry but the API server is overloaded, `EvictionThrottle.acquire` should
+    deny the retry and still return the original PDB error.
     """
     block(throttle, "n1")
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 60))
@@ -861,8 +863,8 @@ def test_overload_backoff_is_reset_by_pdb_rejection_not_by_transient_error(throt
 
 @pytest.mark.parametrize("kind", [RefusalKind.BUDGET, RefusalKind.OVERLOADED])
 def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
-    """When two evictions on a node are rejected for different reasons that both require a 30 s delay, the throttle
-    should report the first reason in `Denied.reason`.
+    """When two evictions on a node fail for different reasons and each requires a 30 s wait, `EvictionThrottle` should
+    give the first failure as the reason for the wait.
     """
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.TRANSIENT, 30))
@@ -884,9 +886,9 @@ def test_early_retry_still_waits_one_second_after_a_rejection(throttle: Eviction
     assert throttle.acquire("n1")
 
 
-def test_requesting_an_early_retry_never_postpones_it(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a rejected eviction is due for a retry in 1 s, requesting an early retry should not postpone it, even if the
-    request specifies at least 60 s between attempts.
+def test_shortening_a_backoff_never_lengthens_it(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When `EvictionThrottle.release` is asked to shorten a node's eviction backoff to 60 s, but the backoff is only 30
+    s, the backoff should stay unchanged.
     """
     block(throttle, "n1")
     clock.advance(29)
@@ -895,9 +897,9 @@ def test_requesting_an_early_retry_never_postpones_it(throttle: EvictionThrottle
 
 
 @pytest.mark.parametrize("refused", [refusal(RefusalKind.BUDGET, 60), refusal(RefusalKind.OVERLOADED, 60)])
-def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock: Clock, refused: Refusal) -> None:
-    """When a node's retry delay comes from the server's Retry-After, `EvictionThrottle.release`, which normally ends a
-    delay early, should not shorten it.
+def test_retry_after_delay_cannot_be_ended_early(throttle: EvictionThrottle, clock: Clock, refused: Refusal) -> None:
+    """When the API server rejects an eviction with a Retry-After, `EvictionThrottle` should enforce the full delay,
+    even if `release()` is called to end it early.
     """
     block(throttle, "n1", refused)
     clock.advance(10)
@@ -905,9 +907,9 @@ def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock:
     assert denied(throttle, "n1").retry_in == 50
 
 
-def test_early_retry_of_an_unknown_or_busy_node_is_a_no_op(throttle: EvictionThrottle) -> None:
-    """When the eviction rate limiter is asked to allow an early retry for an unknown node, or for a node with an
-    eviction still in flight, it should do nothing.
+def test_ending_the_backoff_of_an_unknown_or_busy_node_is_a_no_op(throttle: EvictionThrottle) -> None:
+    """When `EvictionThrottle.release` is called to end a node's eviction backoff, it should do nothing if the node is
+    unknown or still has an eviction in flight.
     """
     throttle.release("unknown")
     take(throttle, "n1")
@@ -943,7 +945,7 @@ def test_early_retry_still_waits_for_retry_after(throttle, rejections, expected)
 
 def test_zero_retry_interval_disables_throttling(clock: Clock) -> None:
     """When `EvictionThrottle` is created with a retry interval of 0, it should allow rejected evictions to be retried
-    immediately, and list no node as waiting.
+    immediately.
     """
     throttle = EvictionThrottle(0, clock=clock)
     for _ in range(3):
@@ -997,8 +999,8 @@ def test_the_snapshot_is_sorted(throttle: EvictionThrottle) -> None:
 
 
 def test_with_statement_on_a_denied_attempt_raises_type_error(throttle) -> None:
-    """When `EvictionThrottle.acquire` denies permission to retry an eviction, using its result in a `with` statement
-    should raise a TypeError that says to check the result with `if` first.
+    """When a user writes `with throttle.acquire(node):` while the node's evictions are in backoff, the block should not
+    run. A TypeError should tell the user to check first whether `acquire` succeeded.
     """
     block(throttle, "n1")
     with pytest.raises(TypeError, match=r"'n1' has to wait.*`if permit:`"), throttle.acquire("n1"):

@@ -282,8 +282,8 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
 
 
 async def test_maintenance_paces_each_node_separately() -> None:
-    """When the example maintenance operator drains several nodes in one shared reconcile loop, each node should keep
-    its own retry schedule and timeout, although the loop runs far more often.
+    """When the example maintenance operator drains several nodes in one reconcile loop, each node should keep its own
+    schedule. A blocked eviction is retried every 30 s, although the loop runs about every 2 s.
     """
     program = example("maintenance")
 

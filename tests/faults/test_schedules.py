@@ -284,8 +284,8 @@ async def test_printed_script_replays_the_same_schedule() -> None:
 
 
 def test_every_fault_test_action_has_a_hypothesis_strategy() -> None:
-    """When `Play`, the driver of the randomized fault tests, has an action method such as `put` or `wait`, a Hypothesis
-    strategy should generate it, so that no action goes untested.
+    """When the randomized fault tests define an action, such as writing an object or waiting, that action should have a
+    Hypothesis strategy. Otherwise no random test would ever perform it.
     """
     methods = {name for name in vars(Play) if callable(getattr(Play, name)) and not name.startswith("_")} - {
         "settle",

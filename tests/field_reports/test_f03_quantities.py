@@ -23,9 +23,9 @@ SPECS: dict[str, dict[str, Any]] = {
 }
 
 
-async def test_only_objects_with_invalid_quantities_are_quarantined(world: World) -> None:
-    """When some listed objects have invalid resource quantities, the informer should keep only those objects out of its
-    cache, and record the path of each invalid field.
+async def test_objects_with_invalid_quantities_are_reported_and_the_rest_cached(world: World) -> None:
+    """When some objects in a LIST response have invalid resource quantities, the informer should cache only the valid
+    objects and report the path of each invalid field.
     """
     world.on_list(list_json("9", [widget_json(name, "1", spec=spec) for name, spec in SPECS.items()]))
     async with world.follow() as follower:
@@ -48,8 +48,8 @@ async def test_only_objects_with_invalid_quantities_are_quarantined(world: World
 
 
 async def test_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> None:
-    """When one entry of `spec.limits` is an invalid quantity, the `kubectl patch` that `fix_commands` suggests should
-    change only that entry.
+    """When a custom resource has one invalid quantity in a map of resource limits, the informer should suggest a
+    `kubectl patch` that repairs only that entry.
     """
     world.server.create(WIDGETS, {"metadata": {"name": "q3", "namespace": "team-a"}, "spec": SPECS["q3"]})
     async with world.follow() as follower:

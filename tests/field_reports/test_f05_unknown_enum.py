@@ -81,8 +81,8 @@ async def test_invalid_object_is_logged_periodically_not_on_every_edit(world: Wo
 
 
 async def test_terminating_invalid_object_is_reported_again(world: World) -> None:
-    """When an object that already failed validation gets a deletionTimestamp, the informer should immediately log it
-    and notify handlers again. Otherwise its controller would not learn that it has a finalizer to run.
+    """When the informer has reported an object as invalid and the object then gets a deletionTimestamp, handlers should
+    be notified a second time, so that a controller can run its finalizer.
     """
     world.on_list(
         list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])])

@@ -51,9 +51,9 @@ async def test_non_list_response_does_not_empty_the_cache(world: World) -> None:
         assert world.log.at(30, "expected a list, got a Widget")
 
 
-async def test_null_is_valid_as_a_field_but_not_as_a_list_item(world: World) -> None:
-    """When listed objects contain nulls, the informer should accept `ports: null`, but quarantine an object with
-    `ports: [80, null]`. A LIST item that is null or has no name should be logged and skipped.
+async def test_null_is_valid_as_a_field_but_not_inside_an_array(world: World) -> None:
+    """When objects contain nulls, the informer should cache an object with `ports: null`, but reject an object with
+    `ports: [80, null]` as invalid.
     """
     specs: dict[str, Any] = {"n1": {"ports": None}, "n2": {"ports": [80, None]}, "n3": {}}
     items: list[Any] = [widget_json(name, "1", spec=spec) for name, spec in specs.items()]

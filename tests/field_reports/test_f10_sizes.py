@@ -41,7 +41,7 @@ async def test_events_of_several_megabytes_are_read(world: World) -> None:
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10"]
 
 
-async def test_line_without_end_is_dropped_at_the_limit(world: World) -> None:
+async def test_endless_watch_event_is_abandoned_at_max_object_bytes(world: World) -> None:
     """When the server sends an endless watch event, the informer should stop reading at `max_object_bytes`, log a
     warning and relist.
     """

@@ -10,7 +10,9 @@ from .world import WIDGETS, World, list_json, widget_json
 
 
 async def test_short_empty_watches_slow_down_and_lead_to_a_list(world: World) -> None:
-    """When watches keep ending immediately without events, the informer should back off, and relist after three."""
+    """When watches keep ending immediately without events, the informer should back off between them, and relist after
+    the third empty watch.
+    """
     world.on_list(list_json("40", [widget_json("a", "1")]), times=None)
     world.on_watch([Wait(0.05)], times=None)
     async with world.follow() as follower:

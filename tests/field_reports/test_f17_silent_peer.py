@@ -19,8 +19,10 @@ from .world import CHECKS, WIDGETS, World, decode_widget, list_json, to_bytes, w
 HALF = to_bytes(list_json("50", [widget_json("a", "1"), widget_json("b", "2")]))[:150]
 
 
-async def test_silent_watch_is_replaced(world: World) -> None:
-    """When a watch goes silent, it should be replaced after about 75 seconds, without a relist or a warning."""
+async def test_informer_reconnects_a_silent_watch(world: World) -> None:
+    """When a watch connection stays open but delivers nothing for about 75 seconds, the informer should close it and
+    open a new watch, without a relist or a warning.
+    """
     server = world.server
     server.create(WIDGETS, widget_json("a", ""))
     server.faults.add(match("watch", WIDGETS), faults.Cut(after_lines=1, then=End.STALL))
@@ -62,8 +64,8 @@ async def test_overdue_watch_is_an_error(world: World) -> None:
 
 
 async def test_short_watch_timeout_detects_silence_sooner(world: World) -> None:
-    """When a watch hangs without closing and `watch_timeout` is only 20 s, the informer should reconnect and cache a
-    newly created object in little more than a minute.
+    """When a watch hangs and `watch_timeout` is 20 s, the informer should reconnect and catch up within 75 s. A watch
+    may last up to twice `watch_timeout`, plus a 30 s grace period.
     """
     server = world.server
     server.watch_rules.bookmark_period = None
@@ -170,7 +172,9 @@ SILENCES: dict[str, tuple[Callable[[World], object], int]] = {
 async def test_cancelling_is_prompt_and_leaves_no_socket(
     world: World, silence: Callable[[World], object], pooled: int
 ) -> None:
-    """When an informer is cancelled during a stall or a backoff, it should stop promptly and leak no socket or task."""
+    """When an informer is cancelled while waiting on a hung request or backing off after an error, it should stop
+    promptly and leak no socket or task.
+    """
     silence(world)
     async with world.server.api_client() as api:
         source = DegradedListerWatcher(ApiListerWatcher(api, WIDGETS), decode=decode_widget, checks=CHECKS)

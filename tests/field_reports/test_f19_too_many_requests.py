@@ -72,7 +72,9 @@ async def test_retries_of_two_informers_are_jittered(world: World) -> None:
 
 
 async def test_huge_retry_after_is_capped_and_logged(world: World) -> None:
-    """When Retry-After is a whole day, the informer should log it and retry after five minutes."""
+    """When a LIST gets a 429 with a Retry-After of a whole day, the informer should log a warning and retry after only
+    five minutes.
+    """
     day = faults.Answer(429, "later", content_type="text/plain", headers={"Retry-After": "86400"})
     world.on_list(day, list_json("50", [widget_json("a", "1")]))
     async with world.follow(sync=False) as follower:

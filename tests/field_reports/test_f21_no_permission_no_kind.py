@@ -102,7 +102,9 @@ def resources(follower: Follower) -> tuple[int, int, int]:
 
 @pytest.mark.long
 async def test_reinstalled_crd_is_relisted_without_leaks(world: World) -> None:
-    """When a CRD is deleted and recreated 50 times, the informer should recover each time and leak nothing."""
+    """When a CRD is deleted and recreated 50 times, the informer should recover each time without leaking asyncio
+    tasks, file descriptors or connections.
+    """
     kind = Kind()
     world.server.faults.add(match(resource=WIDGETS), kind, times=None)
     async with world.follow() as follower:

@@ -91,7 +91,9 @@ async def test_handler_backlog_and_merged_changes_are_exported(registry: Collect
 
 
 async def test_informers_on_one_registry_have_separate_series(registry: CollectorRegistry):
-    """When two informers share a registry, each should have its own series."""
+    """When two informers for the same resource share a Prometheus registry, each should export its own metrics,
+    distinguished by the `informer` label.
+    """
     async with (
         SharedInformer(source("a"), options=options(registry, "one")) as one,
         SharedInformer(source("a", "b"), options=options(registry, "two")) as two,
@@ -192,9 +194,9 @@ async def test_unreferenced_running_informer_keeps_its_series(registry: Collecto
 
 
 @pytest.mark.parametrize("end", ["left", "cancelled", "stopped", "in a factory"])
-async def test_stopped_informer_is_freed_without_garbage_collection(registry: CollectorRegistry, end: str):
-    """When an informer stops, its Prometheus metrics should disappear at once. Unless it was cancelled, the informer
-    should also be freed by reference counting alone.
+async def test_stopped_informer_drops_its_metrics_without_garbage_collection(registry: CollectorRegistry, end: str):
+    """When an informer stops, its Prometheus metrics should disappear at once, without waiting for Python's garbage
+    collector.
     """
     references: list[weakref.ref[SharedInformer]] = []
 

@@ -158,9 +158,9 @@ def meant(command: str) -> list[str]:
 @pytest.mark.long
 @given(st.lists(OBJECTS, min_size=1, max_size=4))
 @said
-def test_log_lines_are_printable_and_fix_commands_are_shell_safe(shell: Shell, objects: list[object]):
-    """When objects have malicious names, map keys and values, each log record should be one printable line, and pasting
-    a suggested fix into a shell should run only `kubectl patch` with the intended arguments.
+def test_malicious_objects_cannot_inject_log_lines_or_shell_commands(shell: Shell, objects: list[object]):
+    """When the library logs an invalid object together with a `kubectl patch` command to repair it, malicious names or
+    values in the object should not be able to inject log lines or shell commands.
     """
     items = [json.dumps(one).encode() for one in objects]
     with keeping("informer") as records:
@@ -236,8 +236,8 @@ def test_shell_fixture_detects_command_injection(shell: Shell):
 
 
 def test_hostile_resource_version_stays_one_query_parameter():
-    """When a resourceVersion contains `&watch=false` and a line break, the watch should pass it to the client as a
-    single query parameter.
+    """When a watch starts from a resourceVersion that contains `&watch=false` and a line break, `ApiListerWatcher`
+    should pass the whole string to the Kubernetes API client as one query parameter.
     """
     options = WatchOptions(resource_version="1&watch=false\r\nX: y")
     seen: list[object] = []

@@ -132,9 +132,11 @@ async def test_overdue_relist_is_retried_soon_after_an_outage() -> None:
 
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
-async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"]) -> None:
-    """When relists fail and the watch delivers only bookmarks with an unchanged resourceVersion, the informer should
-    call `on_unhealthy`, because its cache may be stale.
+async def test_failing_periodic_relists_make_an_idle_informer_unhealthy(
+    initial_list: Literal["list", "stream"],
+) -> None:
+    """When an informer's periodic relists keep failing, it should report itself as unhealthy, even though its watch
+    still receives bookmarks. Bookmarks that repeat one resourceVersion do not prove that the cache is current.
     """
     server, reports = LaggingServer(WIDGETS, bookmark_period=5), list[Health]()
     server.create("a")
@@ -146,7 +148,7 @@ async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"])
         assert [health.state for health in reports] == ["failing"]
 
 
-async def test_log_points_to_scan(caplog: pytest.LogCaptureFixture) -> None:
+async def test_log_suggests_the_scan_command_for_an_unreadable_stored_object(caplog: pytest.LogCaptureFixture) -> None:
     """When a list fails because the API server cannot decrypt or convert a stored object, the log should suggest the
     `informer scan` command. A plain "storage is (re)initializing" error should not get that advice.
     """

@@ -70,8 +70,8 @@ async def test_relist_does_not_report_the_same_validation_errors_again(
 
 
 async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> None:
-    """When a user's validation rules change so that an unchanged object fails with different errors, the informer
-    should pass the new errors to its handler for invalid objects at the next relist.
+    """When an object is both malformed and on a user's denylist, and the user then clears the denylist, the next relist
+    should notify event handlers again with only the remaining validation error.
     """
     keys, summaries = {"default/a"}, []
     fake = source()
@@ -87,8 +87,8 @@ async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> 
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
 async def test_lister_watcher_that_returns_dicts_causes_a_type_error(item: object) -> None:
-    """When a custom ListerWatcher returns plain dicts instead of this library's object type, validating its list or
-    watch results should raise a TypeError that names the classes to use instead.
+    """When a custom ListerWatcher returns plain dicts instead of `KubeObject` instances from a list or watch, the
+    library should raise a TypeError that names the classes to use.
     """
     wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
     with pytest.raises(TypeError, match=r"dict, which.*ListWatch.*KubeObject"):
@@ -248,8 +248,8 @@ async def test_failing_index_function_makes_only_its_index_incomplete() -> None:
 
 @pytest.mark.parametrize("how", ["update", "delete", "update in a list", "missing from a list", "quarantine, delete"])
 async def test_index_recovers_once_an_unindexable_object_is_fixed_or_deleted(how: str) -> None:
-    """When an index is incomplete because its index function raised for one object, fixing or deleting that object
-    should let lookups that demand a complete index succeed again.
+    """When an object that made an index function raise is fixed or deleted, the lister should stop treating that index
+    as incomplete.
     """
     bench, lister = await cache_with_failing_index()
     a, fixed = good(obj("a", team="x")), good(obj("b", 2, team="y"))

@@ -141,8 +141,8 @@ async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer)
 async def test_reopening_idle_watches_adds_at_most_two_relists_under_compaction(
     server: FakeApiServer, compaction: int, first_bookmarks: float | None
 ) -> None:
-    """When a server compacts its history and sends no bookmarks, reopening idle watches to detect dead connections
-    should cost the informer at most two extra relists in two hours.
+    """When the informer reconnects an idle watch, its resourceVersion may have been compacted, which forces a relist.
+    Even without bookmarks, such reconnections should add at most two relists in two hours.
     """
     server.add_resource(CLUSTERS)
     server.watch_rules.bookmark_period = first_bookmarks
@@ -343,10 +343,9 @@ async def test_optional_kind_is_found_on_the_second_api_server(server: FakeApiSe
 
 
 @pytest.mark.parametrize("group", ["example.test", "gateway.networking.k8s.io"])
-async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -> None:
-    """When a CRD is deleted and the watch misses the DELETED events, an informer that tolerates a missing CRD
-    (`optional=True`) should still empty its cache at once. Detecting the deletion should need no RBAC permissions on
-    other resources.
+async def test_deleted_crd_empties_the_cache_even_if_delete_events_are_missed(group: str) -> None:
+    """When a CRD is deleted and the watch misses the DELETED events of its objects, an informer configured to tolerate
+    a missing CRD should still empty its cache at once.
     """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
@@ -376,8 +375,8 @@ async def test_deleted_crd_empties_the_cache_without_delete_events(group: str) -
 async def test_unconfirmed_uninstall_empties_the_cache_after_ten_minutes(
     group: str, plural: str, answer: faults.Fault
 ) -> None:
-    """When the kind of an `optional=True` informer is no longer served but its removal cannot be confirmed (for
-    example, reading the CRD is forbidden), the informer should empty its cache only after ten minutes.
+    """When a resource starts returning 404 but its removal cannot be confirmed, an informer configured to tolerate a
+    missing CRD should wait ten minutes before emptying its cache.
     """
     routes = Resource(group, "v1", "routes", kind="Route")
     async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:

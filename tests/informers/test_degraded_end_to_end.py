@@ -138,9 +138,8 @@ def describe_change(change: tuple) -> str:
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_validity_transitions_reach_handlers_cache_and_health(row, by: str, mode):
-    """When a watch or relist finds that an object became valid, became invalid or was deleted, the informer should
-    update its cache, health and handlers accordingly. For example, a newly invalid object leaves the cache, is counted
-    in `health.quarantined`, and is reported to handlers as invalid rather than deleted.
+    """When an object switches between valid and invalid, the informer should notify handlers, cache the object only
+    while it is valid, and otherwise count it as invalid in its health status.
     """
     before, known, event, expected, end = row
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
@@ -236,11 +235,11 @@ def broken(obj: KubeObject) -> object:
     ],
     ids=["decode", "check"],
 )
-async def test_readiness_fails_while_all_objects_are_quarantined(
+async def test_readiness_fails_while_all_objects_are_invalid(
     caplog: pytest.LogCaptureFixture, judges: dict[str, Any], culprit: str
 ) -> None:
-    """When a `decode` function or a validation check rejects all of several objects, the readiness probe should return
-    503 and name that function or check, until at least one object is valid.
+    """When an informer has several objects and a user's decoder or validation check rejects every one, the readiness
+    probe should return 503 and name that decoder or check.
     """
     fake = FakeListerWatcher(WIDGETS)
     fake.create("a", {})

@@ -180,9 +180,11 @@ async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiSer
         ({"shard": OWN_SHARD, "field_selector": "status.phase=Running"}, None),
     ],
 )
-async def test_selects_reports_whether_an_object_is_in_scope(client, scope: dict, selected: bool | None):
-    """When `informer.selects(obj)` gets a dict, a V1Pod or a KubeObject, it should return whether the object matches
-    the informer's namespace, selectors and shard, or None if that cannot be decided locally.
+async def test_selects_reports_whether_an_object_matches_namespace_and_selectors(
+    client, scope: dict, selected: bool | None
+):
+    """When `informer.selects(pod)` is called, it should return whether the pod matches the informer's namespace and
+    selectors. It should return None if that depends on a server-side filter such as `status.phase=Running`.
     """
     written = {"metadata": {"name": "a", "namespace": "team-a", "uid": UID, "labels": {"app": "web"}}}
     model = V1Pod(metadata=V1ObjectMeta(name="a", namespace="team-a", uid=UID, labels={"app": "web"}))
@@ -354,9 +356,9 @@ async def test_exceeding_max_bad_prevents_the_sync(server: FakeApiServer, client
             await factory.wait_for_sync(timeout=60)
 
 
-async def test_factory_wraps_each_lister_watcher_once_and_still_validates(server: FakeApiServer, client):
+async def test_factory_wraps_each_lister_watcher_once(server: FakeApiServer, client):
     """When a user gives InformerFactory a `wrap` function to decorate ListerWatchers, the factory should call it once
-    per informer. Objects that break the user's validation rules should still be detected.
+    per informer, even if the same informer is requested twice.
     """
     server.create(WIDGETS, widget("a", timeout="1"))
     wrapped = []

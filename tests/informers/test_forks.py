@@ -49,8 +49,8 @@ asyncio.run(main())
 
 
 def test_informer_is_live_once_the_child_resumes_the_loop():
-    """When a process forks while its event loop is not running, as a daemon does, the informer in the child should
-    report its health as `stopped`, and as `live` once the child runs that loop.
+    """When a process starts an informer, pauses its event loop and forks, the informer should work again in the child
+    as soon as the child resumes the loop.
     """
     source = """
 async def work():

@@ -54,7 +54,9 @@ async def test_index_added_before_or_after_start_covers_all_objects():
 
 @pytest.mark.parametrize("when", ["before the start", "before the sync", "late"])
 async def test_changes_yields_existing_objects_then_events_until_stop(when: str):
-    """When `changes()` is iterated, it should yield the existing objects, then each change, and end with the informer."""
+    """When a caller iterates over `informer.changes()`, it should receive an add event for each existing object,
+    followed by later events. The loop should end when the informer stops.
+    """
     fake = source("a")
     informer = SharedInformer(fake)
     received: list = []
@@ -120,7 +122,7 @@ async def test_changes_raises_when_the_informer_crashes():
     assert_no_leaked_tasks()
 
 
-async def test_leaving_changes_early_releases_its_queue_and_reader():
+async def test_closing_the_event_iterator_frees_its_queue_and_unblocks_waiters():
     """When the caller exits `async with informer.changes()` early, the informer should discard that consumer's event
     queue, and end the iteration of any task that is still waiting for an event.
     """
@@ -251,7 +253,9 @@ async def test_indexing_a_large_cache_does_not_block_the_loop():
 async def test_stop_while_an_index_is_built_fails_wait_for_sync(
     namespace: list[str] | None, monkeypatch: pytest.MonkeyPatch
 ):
-    """When the informer stops before an index is built, `wait_for_sync` should fail, since the index stays unreadable."""
+    """When an index is added to a running informer and the informer stops before it has indexed all cached objects,
+    `wait_for_sync` should raise SyncError.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for number in range(200):
             server.create(WIDGETS, {"metadata": {"name": f"o{number}", "namespace": "team-a"}})

@@ -94,7 +94,9 @@ async def test_start_and_stop_work_from_different_tasks(host) -> None:
 
 
 @pytest.mark.parametrize("form", ["plain", "coroutine function", "one that raises", "none"])
-async def test_crash_is_reported_by_on_failure_and_stopped(host, form: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_crash_reaches_the_failure_callback_without_cancelling_the_caller(
+    host, form: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When an informer started with `start()` crashes, the `on_failure` callback should receive the exception and
     `await stopped()` should return it. The task that called `start()` should not be cancelled.
     """

@@ -82,8 +82,8 @@ async def test_retry_after_overrides_max_backoff(jitter):
 
 @pytest.mark.parametrize(("max_backoff", "period"), [(1, 1), (5, 5), (6, 6), (30, 6), (60, 6)])
 async def test_max_backoff_caps_the_rate_limit_interval(max_backoff, period):
-    """When `relist()` is called over and over and every request succeeds, the informer should limit itself to one
-    request every 6 s, or every `max_backoff` seconds if that is shorter.
+    """When `relist()` is called in a tight loop, the informer should slow to its built-in rate limit of one request
+    every 6 s. A `max_backoff` below 6 s should shorten this wait too.
     """
     source = FakeListerWatcher(WIDGETS)
     async with SharedInformer(source, options=InformerOptions(max_backoff=max_backoff)) as informer:

@@ -330,7 +330,7 @@ async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServe
         await adding
 
 
-async def test_one_namespace_of_invalid_objects_keeps_readiness(
+async def test_readiness_probe_passes_if_any_namespace_has_a_valid_object(
     server: FakeApiServer, factory: InformerFactory
 ) -> None:
     """When an informer watches two namespaces and every object in one fails validation, the operator pod's readiness
@@ -348,8 +348,8 @@ async def test_one_namespace_of_invalid_objects_keeps_readiness(
 
 
 async def test_stop_fails_a_pending_add_namespace(server: FakeApiServer) -> None:
-    """When the factory stops while `add_namespace` is waiting for the sync, that call should raise SyncError.
-    `informer.stopped()` should return None, which means a clean stop.
+    """When a multi-namespace informer is shut down while `informer.add_namespace()` is waiting for a new namespace's
+    cache to sync, that call should raise SyncError.
     """
     forbid(server, "c")
     async with server.api_client() as client:
@@ -364,7 +364,7 @@ async def test_stop_fails_a_pending_add_namespace(server: FakeApiServer) -> None
             await adding
 
 
-async def test_crash_in_one_namespace_is_reported_by_changes_and_stopped(server: FakeApiServer) -> None:
+async def test_crash_in_one_namespace_reaches_the_informers_consumers(server: FakeApiServer) -> None:
     """When the ListerWatcher of one namespace crashes in a multi-namespace informer, iterating `informer.changes()`
     should raise InformerError, and `informer.stopped()` should return the original exception.
     """

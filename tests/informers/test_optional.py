@@ -110,8 +110,8 @@ async def test_kind_installed_during_an_outage_is_found_afterwards(
 async def test_unserved_version_keeps_the_cache_and_names_the_served_one(
     server: FakeApiServer, factory: InformerFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an `optional=True` informer watches v1 of a CRD and the server switches to serving only v2, the informer
-    should keep its cached objects and report `failing` with an error that names v2.
+    """When a watched CRD switches from serving v1 to only v2, the informer should not treat the CRD as uninstalled. It
+    should keep its cache and show an error naming v2 in `informer.health`.
     """
     install(server)
     informer = factory.informer(WIDGETS, optional=True)
@@ -128,8 +128,8 @@ async def test_unserved_version_keeps_the_cache_and_names_the_served_one(
 
 
 async def test_wrong_scope_fails_the_sync_with_a_hint(factory: InformerFactory) -> None:
-    """When an `optional=True` informer requests a cluster-scoped resource in a namespace, `wait_for_sync` should raise
-    a SyncError that suggests `namespaced=False`, instead of treating the CRD as not installed.
+    """When a user mistakenly declares a cluster-scoped resource as namespaced, `wait_for_sync` should raise an error
+    that suggests `namespaced=False`, even if the informer is configured to tolerate missing CRDs.
     """
     informer = factory.informer(evolve(CLUSTERS, namespaced=True), namespace="a", optional=True)
     with pytest.raises(SyncError, match="is cluster-scoped: pass namespaced=False"):

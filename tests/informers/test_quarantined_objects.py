@@ -32,9 +32,9 @@ async def test_list_for_the_resource_version_does_not_change_object_validity(was
 
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])
-async def test_deleting_a_never_valid_object_triggers_a_collection_reconcile(how: str) -> None:
-    """When an object that has never passed validation is deleted, a reconciler that watches the whole collection should
-    run again, even though event handlers get no delete event.
+async def test_deleting_a_never_valid_object_triggers_a_reconcile(how: str) -> None:
+    """When a controller handles all objects of a kind in a single reconcile, deleting an object should trigger that
+    reconcile, even if the object was invalid and never entered the cache.
     """
     counts, changes = [], []
 

@@ -98,7 +98,7 @@ async def test_a_removed_informer_never_looks_empty(factory, options) -> None:
 
 
 @EVERY_KIND
-async def test_pending_waits_fail(factory, options) -> None:
+async def test_removing_an_informer_fails_calls_that_wait_on_it(factory, options) -> None:
     """When an informer is removed from its factory, pending calls of `wait_until`, `wait_for_version` and `relist`
     should raise InformerError.
     """
@@ -127,9 +127,9 @@ async def test_removing_an_unsynced_informer_lets_the_factory_sync(factory, opti
 
 
 @EVERY_KIND
-async def test_memory_is_released(factory, options) -> None:
-    """When the caller still holds a reference to an informer after `factory.remove_informer()`, the informer's cached
-    and quarantined objects should be garbage collected anyway.
+async def test_removing_an_informer_frees_its_cache(factory, options) -> None:
+    """When an informer is removed from its factory, its cache should be garbage collected, even if the caller still
+    holds a reference to the informer.
     """
     widgets = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK], **options)
     widgets.add_handler(on_add=lambda _: None)
@@ -143,7 +143,7 @@ async def test_memory_is_released(factory, options) -> None:
     assert (widgets.size, factory.quarantined()) == (0, [])
 
 
-async def test_replacement_reuses_the_metric_labels(factory, registry) -> None:
+async def test_new_informer_reuses_the_metric_labels_of_one_being_removed(factory, registry) -> None:
     """When `factory.informer()` is called for a resource whose previous informer is still being removed, the new
     informer should export its metrics under the same labels.
     """
@@ -157,7 +157,9 @@ async def test_replacement_reuses_the_metric_labels(factory, registry) -> None:
 
 
 async def test_handler_can_remove_its_own_informer(factory, caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler removes its own informer, the removal should finish without a deadlock or an error."""
+    """When an event handler removes its own informer from the InformerFactory, the informer should stop without a
+    deadlock or an error.
+    """
     widgets = factory.informer(WIDGETS)
 
     async def remove(_obj: object) -> None:

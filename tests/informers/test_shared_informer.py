@@ -51,7 +51,9 @@ async def test_exit_stops_all_tasks_watches_and_requests():
 
 
 async def test_immediate_exit_stops_cleanly():
-    """When the `async with` block exits before the informer has run, it should stop and leak no task."""
+    """When an informer is started and immediately stopped, as in `async with informer: pass`, it should shut down
+    without an error or a leaked asyncio task.
+    """
     informer = SharedInformer(source("a"))
     handler = informer.add_handler(on_add=print)
     async with informer:
@@ -317,8 +319,8 @@ async def test_resync_redelivers_valid_objects_without_requests():
     ids=["none", "scope", "two lines", "long"],
 )
 async def test_name_appears_escaped_and_truncated_in_messages(given: str, name: str):
-    """When `InformerOptions.name` is set, the name should appear in the informer's errors, repr and asyncio task name,
-    with line breaks escaped and cut to 120 characters.
+    """When a user names an informer, the name should appear in its errors, repr and asyncio task name. Line breaks
+    should be escaped, and a long name should be truncated.
     """
     informer = SharedInformer(source("a"), options=InformerOptions(name=given))
     assert informer.name == name
@@ -521,8 +523,8 @@ def test_defaults_use_a_list_without_resync_or_metrics():
 
 
 async def test_yielding_to_other_tasks_does_not_delay_a_single_event(monkeypatch: pytest.MonkeyPatch):
-    """When a single watch event arrives just as the informer is due to yield to other asyncio tasks, the event should
-    still reach its handler without extra event loop iterations.
+    """When a single watch event arrives, it should reach its handler without being delayed by the periodic pauses that
+    the informer takes to let other asyncio tasks run.
     """
     loop = asyncio.get_running_loop()
     fake, turns, called = source("a"), 0, asyncio.Event()

@@ -7,7 +7,7 @@ from informer.testing import FakeApiServer
 from tests.support import TIMEOUT_CHECK, WIDGETS
 
 
-async def test_wait_until_finds_an_object_outside_the_inherited_namespace():
+async def test_wait_until_finds_objects_that_a_subclass_lists_in_other_namespaces():
     """When an `ApiListerWatcher` subclass is created for namespace `a` but overrides `list()` to list all namespaces,
     `informer.wait_until` should find an object in namespace `b`.
     """
@@ -23,9 +23,9 @@ async def test_wait_until_finds_an_object_outside_the_inherited_namespace():
     assert found.key == "b/x"
 
 
-async def test_list_override_sees_the_item_of_a_resource_version_probe():
-    """When a user's ListerWatcher subclass overrides `list`, `super().list()` should return the server's items, even
-    for a `limit=1` request that the informer sends only to learn the current resourceVersion.
+async def test_subclass_sees_the_items_of_a_list_sent_only_for_its_version():
+    """When the informer lists with `limit=1` just to learn the current resourceVersion, it has no use for the returned
+    object. A ListerWatcher subclass that overrides `list()` should still get that object from `super().list()`.
     """
     pages = []
     bookmarks = [{"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": "1"}}}]

@@ -263,8 +263,8 @@ async def test_periodic_logging_of_invalid_objects_resumes_after_cancellation(ca
 
 
 async def test_cancelling_all_tasks_is_not_logged_as_a_background_task_failure(caplog: pytest.LogCaptureFixture):
-    """When a program cancels all asyncio tasks at shutdown, the informer should not report its background logging task
-    as failed, even if that task is cancelled first.
+    """When a program cancels all asyncio tasks at shutdown and one of the informer's background tasks is cancelled
+    before the informer itself, the informer should not log that as a failure.
     """
     harness = Harness()
 

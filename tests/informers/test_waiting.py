@@ -201,8 +201,8 @@ async def test_wait_until_returns_even_a_transient_matching_state():
 
 @pytest.mark.parametrize("how", ["watch", "relist", "recreated"])
 async def test_wait_until_detects_deletion_and_replacement(how: str):
-    """When the predicate of `wait_until` waits for an object to disappear or change its UID, the call should return
-    None after a deletion, or the new object after a recreation, even if only a relist reveals the change.
+    """When a caller uses `informer.wait_until` to wait for an object to be deleted or recreated, the call should return
+    once a watch event or a relist shows that change.
     """
     fake = source("a", "b")
     async with SharedInformer(fake) as informer:

@@ -9,8 +9,8 @@ from tests.listerwatcher.test_list_watch import scripted
 
 
 def test_idle_timeout_grows_with_the_number_of_watches():
-    """When a watch shares its client with 100 other watches, its idle timeout should be 20 s longer than that of a lone
-    watch. This keeps idle watches from flooding the server with reconnections.
+    """When one API client has many watches open, a watch that receives no data should wait longer before reconnecting.
+    This keeps idle watches from flooding the server with reconnections.
     """
     assert timeouts.watch_silence(100) - timeouts.watch_silence(0) == 20
 
@@ -23,8 +23,8 @@ def test_longest_watch_matches_the_threshold_of_the_stale_alert():
 
 
 async def test_single_nameless_item_is_logged_without_a_count(caplog):
-    """When a custom list function returns exactly one item without a name, `ListWatch` should log one warning, without
-    a pointless "and 0 more in this page".
+    """When a user's list function returns exactly one item without a name, `ListWatch` should log one message about
+    that item, with no count of further nameless items.
     """
     await scripted(None).list(ListOptions())
     (message,) = caplog.messages

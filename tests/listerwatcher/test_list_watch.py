@@ -158,9 +158,9 @@ async def test_continue_token_is_passed_back_to_the_list_function() -> None:
         assert names(informer.lister.list()) == ["a", "b"]
 
 
-async def test_page_is_a_snapshot_of_a_live_view() -> None:
-    """When a custom list function returns a live view such as `dict.values()`, and a row is added afterwards,
-    `ListWatch` should return only the rows that existed when the function returned.
+async def test_list_result_excludes_objects_added_after_the_list_function_returned() -> None:
+    """When a user's list function returns `dict.values()` and an object is added to the dict just afterwards, the
+    result of `ListWatch.list` should not include that object.
     """
     table = Table(*map(str, range(20)))
     asyncio.get_running_loop().call_soon(table.put, "late")
@@ -235,8 +235,8 @@ async def test_partial_deletes_option_gives_handlers_the_last_cached_object(deco
 
 
 async def test_missing_namespace_logs_a_hint(caplog: pytest.LogCaptureFixture) -> None:
-    """When a custom list function returns an object without a namespace for a namespaced resource, `ListWatch` should
-    skip the object and log a hint to pass `namespaced=False`.
+    """When a resource is declared as namespaced but a user's list function returns an object without a namespace,
+    `ListWatch` should skip the object and log how to declare the resource as cluster-scoped instead.
     """
     page = await scripted(host(), resource=evolve(HOSTS, namespaced=True)).list(ListOptions())
     assert page.unidentifiable == 1
@@ -267,12 +267,11 @@ async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFix
         ({"note": "\ud800"}, "cannot be encoded as JSON: UnicodeEncodeError"),
     ],
 )
-async def test_unconvertible_object_is_quarantined_as_invalid(
+async def test_malformed_object_is_reported_as_invalid_until_fixed(
     columns, problem: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object from a custom `ListWatch` lacks a resourceVersion or cannot be encoded as JSON, the informer
-    should quarantine it as invalid instead of reporting it as deleted. Once fixed, the object should reach handlers
-    again.
+    """When a custom `ListWatch` returns an object that lacks a resourceVersion or cannot be encoded as JSON, the
+    informer should report it to handlers as invalid, and add it back once it is fixed.
     """
     table, seen = Table("a", "b"), Replay()
     async with SharedInformer(table.source()) as informer:
@@ -373,9 +372,9 @@ async def test_timeout_error_of_a_function_propagates() -> None:
         await ListWatch(HOSTS, list_objects, Table().watch).list(ListOptions())
 
 
-async def test_the_generator_is_closed() -> None:
-    """When a watch of a `ListWatch` ends early because of a malformed event, the user's async generator should be
-    closed at once, so that its `finally` block runs.
+async def test_malformed_event_closes_the_users_watch_generator() -> None:
+    """When a user implements a watch as an async generator and it yields a malformed event, `ListWatch` should close
+    the generator at once, so that its `finally` block runs.
     """
     closed = []
 
@@ -390,9 +389,9 @@ async def test_the_generator_is_closed() -> None:
     assert closed == [True]
 
 
-async def test_bookmark_and_error_events_work_as_in_kubernetes() -> None:
-    """When a custom watch function yields a BOOKMARK event, `ListWatch` should pass on its resource version. For an
-    ERROR event, such as a 410, it should raise the corresponding ApiError.
+async def test_watch_yields_bookmarks_and_raises_on_error_events() -> None:
+    """When a user's watch function yields a BOOKMARK event, `ListWatch.watch` should yield a bookmark with the same
+    resourceVersion. For an ERROR event, such as a 410, it should raise ApiError.
     """
     bookmark = {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": 9}}}
     assert await receive(scripted(events=[bookmark], metadata=metadata)) == [Bookmark("9")]
@@ -454,9 +453,11 @@ async def test_unsuitable_functions_are_rejected() -> None:
         await receive(ListWatch(HOSTS, table.list, table.list))
 
 
-async def test_in_cluster_attribute_does_not_suppress_kubectl_advice(caplog: pytest.LogCaptureFixture) -> None:
-    """When a custom ListerWatcher returns an invalid object, the log should suggest a `kubectl patch` to repair it. An
-    `in_cluster=False` attribute on the ListerWatcher must not be mistaken for "these are not Kubernetes objects".
+async def test_unrelated_lister_watcher_attribute_does_not_suppress_kubectl_advice(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """When a user's ListerWatcher returns an invalid object, the log should suggest a `kubectl patch` to repair it,
+    even if the ListerWatcher happens to have an unrelated attribute `in_cluster=False`.
     """
     source = FakeListerWatcher(WIDGETS)
     source.in_cluster = False
@@ -469,9 +470,9 @@ async def test_in_cluster_attribute_does_not_suppress_kubectl_advice(caplog: pyt
 
 
 @pytest.mark.parametrize("other_label", ["fine", object(), "\ud800"], ids=["string", "object", "surrogate"])
-async def test_unencodable_object_makes_only_matching_lists_incomplete(other_label: object) -> None:
-    """When an object labelled `app=web` is left out of the cache because it cannot be encoded as JSON, asking the
-    lister for a guaranteed complete list should fail for `app=web` but succeed for `app=db`.
+async def test_require_complete_raises_only_if_the_selector_matches_an_invalid_object(other_label: object) -> None:
+    """When an object labelled `app=web` is missing from the cache because it cannot be encoded as JSON,
+    `lister.list(require_complete=True)` should raise for the selector `app=web`, but not for `app=db`.
     """
     row = host(spec=object())
     row["metadata"]["labels"] = {"app": "web", "other": other_label}

@@ -73,17 +73,19 @@ def test_quantity_converts_exactly_unless_it_is_huge():
         int(Quantity("1e1001"))
 
 
-def test_quantity_as_the_right_operand_sets_the_notation():
-    """When a Quantity is subtracted from a plain number or added to `Quantity(0)`, the result should keep its notation:
-    `4096 - Quantity("1Ki")` prints as "3Ki", not "3072".
+def test_result_takes_its_suffix_from_the_right_hand_quantity():
+    """When a Quantity with a binary suffix is subtracted from a plain number or added to zero, the result should have a
+    binary suffix too: `4096 - Quantity("1Ki")` prints as "3Ki".
     """
     assert str(4096 - Quantity("1Ki")) == "3Ki"
     assert str(Quantity(0) + Quantity("1Ki")) == "1Ki"
     assert str(Quantity(0) + 1024) == "1024"
 
 
-def test_ordering_a_quantity_against_a_string_raises():
-    """When a quantity is ordered against a string, it should raise TypeError and not parse the string."""
+def test_less_than_between_a_quantity_and_a_string_raises():
+    """When a Quantity is compared with a string, as in `Quantity(1) < "2"`, the comparison should raise TypeError
+    instead of parsing the string.
+    """
     with pytest.raises(TypeError):
         _ = Quantity(1) < "2"
 

@@ -75,8 +75,8 @@ def test_missing_top_level_field_is_reported(raw):
 
 
 def test_error_path_relative_to_the_spec_is_not_reported():
-    """When a user decodes only an object's spec and msgspec rejects `count`, the informer's error report should give no
-    field path. The real path is `spec.count`, so `count` would point at the wrong field.
+    """When a user's decoder passes only an object's spec to msgspec, msgspec's error paths lack the `spec.` prefix. The
+    library should report such an error with no field path rather than a wrong one.
     """
     raw = b'{"spec":{"count":"x"}}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -237,8 +237,8 @@ def test_no_kubectl_patch_is_suggested_if_the_invalid_field_is_unknown(spec, wan
 
 
 def test_invalid_top_level_field_name_does_not_dump_the_object():
-    """When msgspec expects integer keys and rejects an object such as `{"password": 1}` for its top-level key, the
-    library should not quote the whole object as the invalid value.
+    """When msgspec rejects the name of a top-level field, the library's error report should not include the whole
+    object as the invalid value, because the object may contain secrets.
     """
     raw = b'{"password": 1}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -247,8 +247,8 @@ def test_invalid_top_level_field_name_does_not_dump_the_object():
 
 
 def test_unresolvable_inner_path_reports_the_outer_map():
-    """When the path in a msgspec error can be followed through an object's JSON only as far as an outer map, the
-    library should report that map as the invalid field.
+    """When msgspec rejects a value nested inside a map and the library cannot find that value in the object's JSON, the
+    library should report the whole map as the invalid field.
     """
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -257,8 +257,8 @@ def test_unresolvable_inner_path_reports_the_outer_map():
 
 
 def test_error_about_an_absent_field_is_reported_without_a_path():
-    """When msgspec was given different JSON than the stored object and rejects a field that the stored object lacks,
-    the library should report msgspec's message as an error of the whole object.
+    """When a msgspec error names a field that the object lacks, the library should report the message without a field
+    path. This can happen if a user's decoder rewrites the JSON before calling msgspec.
     """
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))
@@ -271,8 +271,8 @@ def test_error_about_an_absent_field_is_reported_without_a_path():
 @pytest.mark.parametrize("only_spec", [True, False])
 @pytest.mark.parametrize("content", [{}, {"domain": 1}], ids=str)
 def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only_spec, content):
-    """When a user's `decode=` function validates only the spec and rejects `domain`, the library should not suggest a
-    `kubectl patch` as a repair. That patch would set a top-level `domain` instead of `spec.domain`.
+    """When a user's decoder validates only an object's spec and rejects a field, the library should not suggest a
+    `kubectl patch` to repair it. The error's path lacks `spec.`, so the patch would miss.
     """
     model = make(library, domain=(str, REQUIRED))
 
@@ -288,9 +288,9 @@ def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only
 
 
 @pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
-def test_ambiguous_error_path_causes_one_extra_decode_that_also_fails(others, expected_calls):
-    """When an error from a user's `decode=` function could mean `size` or `spec.size`, the library should find out
-    which by retrying once with another invalid `size`. A valid value could trigger the function's side effects.
+def test_locating_an_invalid_field_reruns_the_decoder_at_most_once(others, expected_calls):
+    """When the library reruns a user's decoder on a modified object to locate an invalid field, it should do so only
+    once. The modified object should stay invalid, so that user code never accepts made-up data.
     """
     model = msgspec.defstruct("Sized", [("size", int, 0)])
     calls, decoded = [], []

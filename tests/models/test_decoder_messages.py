@@ -56,9 +56,9 @@ def test_msgspec_error_reports_field_and_expected_type_only_if_known(hint, value
 
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
-def test_rejected_string_is_assumed_to_need_another_string(value, expected):
-    """When msgspec rejects a string value without complaining about its type, the library should report that the
-    corrected value must be a string too.
+def test_expected_type_is_string_if_only_the_content_is_rejected(value, expected):
+    """When msgspec rejects a string for its content rather than its type, the library's error report should give
+    "string" as the field's expected type.
     """
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())

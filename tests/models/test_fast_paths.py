@@ -74,8 +74,8 @@ def test_duration_in_a_tuple_takes_the_fast_path(is_fast):
 
 
 def test_fast_decoding_prefers_the_plain_camel_case_name(is_fast):
-    """When objects spell the attribute `pod_ip` as both `podIP` and `podIp`, the decoder should end up optimized for
-    the plain camelCase `podIp`, even if `podIP` came first.
+    """When objects spell the Python attribute `pod_ip` first as `podIP` and later as `podIp`, the decoder should switch
+    its fast path to the plain camelCase `podIp`. That path handles only one spelling per attribute.
     """
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
@@ -103,17 +103,17 @@ def test_decoder_caches_at_most_four_json_names_per_attribute():
         (['a"b'], False),
     ],
 )
-def test_too_many_undeclared_fields_prevent_fast_decoding(library, keys, fast, is_fast):
-    """When an object has more than MAX_IGNORED_KEYS fields that its Python class does not declare, the decoder should
-    stay on its slow path instead of caching all those field names.
+def test_decoder_remembers_a_limited_number_of_unknown_field_names(library, keys, fast, is_fast):
+    """When the decoder meets unknown JSON fields, it remembers their names to decode later objects faster. To bound
+    memory, an object with more than `MAX_IGNORED_KEYS` unknown fields should not get this speedup.
     """
     reader = Reader(make(library, size=(int, 0)), THINGS)
     assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
 
 
-def test_pydantic_decoding_code_is_regenerated_with_backoff(monkeypatch):
-    """When 30 objects in a row each bring a new field name, the generated code that speeds up pydantic decoding should
-    be rebuilt with exponential backoff, not once per object.
+def test_pydantic_decoder_is_not_rebuilt_for_every_new_field_name(monkeypatch):
+    """When 30 objects are decoded into a pydantic model and each has a different unknown field, the library should
+    rebuild its optimized decoder only twice, not once per object.
     """
     reader = Reader(make("pydantic", size=(int, 0)), THINGS)
     generated = count_calls(monkeypatch, msgspec, "defstruct")
@@ -137,8 +137,8 @@ def test_decoding_code_is_not_regenerated_for_known_field_names(monkeypatch):
 
 
 def test_client_class_is_decoded_fast_from_the_first_object(is_fast):
-    """When JSON is decoded into a Kubernetes client class such as V1Toleration, the decoder should need no slow warm-up
-    on the first object, even if that object has an unknown field.
+    """When JSON is decoded into a Kubernetes client class such as V1Toleration, even the first object should take the
+    decoder's fast path, without falling back to slower field-by-field decoding.
     """
     from kubernetes_asyncio.client import V1Toleration
 

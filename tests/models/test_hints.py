@@ -265,9 +265,9 @@ def test_unbound_type_variable_uses_its_default_or_bound():
     assert read(holder(T), {"it": "a"}).it == "a"
 
 
-def test_type_arguments_are_passed_down():
-    """When `Outer[int]` has a field of type `Box[list[T]]`, T should be validated as int, while a `Box` without a type
-    argument should accept any value.
+def test_type_argument_is_enforced_in_a_nested_generic_class():
+    """When a generic class passes its type parameter T to a nested generic class, decoding with T set to `int` should
+    reject a string in the nested class.
     """
 
     @attrs.frozen
@@ -280,8 +280,8 @@ def test_type_arguments_are_passed_down():
 
 
 def test_unhashable_or_infinitely_expanding_alias_is_rejected():
-    """When a set's item type is an alias of a list, or a type alias expands forever (`Deep[T] = list[Deep[list[T]]]`),
-    `Reader` should raise a TypeError that says so.
+    """When a type alias gives a field an impossible type, such as a set of lists or an infinitely expanding generic,
+    creating a decoder for the class should raise a TypeError that explains why.
     """
     with pytest.raises(TypeError, match="must be hashable"):
         Reader(holder(set[alias("Items", list[int])]), THINGS)
@@ -364,8 +364,8 @@ def test_union_with_one_class_needs_no_discriminator_in_the_json():
     ],
 )
 def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, expected):
-    """When an attrs converter has no type hints, the decoder should pass it the raw or the decoded JSON value,
-    whichever works. For example, `b64decode` on a bytes field gets the raw base64 string.
+    """When an attrs field has a converter without type hints, decoding should work whether the converter expects raw
+    JSON or the field's declared type. For example, `b64decode` on a bytes field gets the base64 string.
     """
     assert read(converted(hint, converter), {"it": value}).it == expected
 
@@ -465,15 +465,15 @@ def test_non_null_spelling_wins_over_a_null_one():
 
 
 def test_ambiguous_key_does_not_break_later_reads():
-    """When one object's `podIP` could mean either of the attributes `pod_ip` and `podip`, the ambiguity should not
-    corrupt the decoder's cache of field names: the next object's `podIp` should still fill `pod_ip`.
+    """When one object has a JSON field name that could match either of two Python attributes, the decoder should still
+    decode a later object with an unambiguous name correctly.
     """
     reader = Reader(make("attrs", pod_ip=(str, ""), podip=(str, "")), THINGS)
     reader.read(thing({"podIP": "a"}))
     assert reader.read(thing({"podIp": "b"})).pod_ip == "b"
 
 
-def test_kind_is_not_added_to_client_classes_or_as_a_pydantic_extra():
+def test_missing_kind_is_not_added_to_client_classes_or_pydantic_extras():
     """When a LIST item has no `kind`, the decoder should leave `kind` as None in a generated Kubernetes client class,
     and should not add it to a pydantic model as an extra field.
     """
@@ -509,9 +509,8 @@ def test_openapi_type_strings_are_enforced(monkeypatch):
 
 @pytest.mark.parametrize("hint", [dict[str, int], list[int]])
 def test_numeric_constraint_on_a_collection_is_rejected(hint):
-    """When a model class puts a numeric constraint such as `gt=0` on a list or dict, building its decoder should raise
-    a TypeError that says to constrain the items instead. The message should not mention the internally used
-    `msgspec.Raw`.
+    """When a class puts a numeric constraint such as `gt=0` on a list or dict field, creating its decoder should raise
+    a TypeError that says to constrain the items instead.
     """
     with pytest.raises(TypeError, match=r"does not apply to a (dict|list) .*`gt`.* move it to the type") as caught:
         Reader(holder(Annotated[hint, msgspec.Meta(gt=0)]), THINGS)
@@ -542,9 +541,9 @@ def test_dataclass_with_attribute_map_is_read_as_a_dataclass():
     assert read(model, {"it": 1}).it == 1
 
 
-def test_none_nested_in_a_union_or_key_type_is_supported():
-    """When a model field has the type `Maybe | Dog`, and `Maybe` is a type alias for `Cat | None`, decoding should
-    treat the field as optional. Decoding should also support a dict whose key type includes None.
+def test_none_inside_a_type_alias_makes_a_union_field_optional():
+    """When a field has the type `MaybeCat | Dog`, and `MaybeCat` is an alias for `Cat | None`, the decoder should
+    accept an object without that field and set the field to None.
     """
     maybe = alias("Maybe", pet(Literal["cat"]) | None)
     assert read(holder(maybe | pet(Literal["dog"])), {}).it is None

@@ -87,9 +87,9 @@ def test_unparsable_string_is_reported_in_fields_containers_and_unions(library, 
 
 
 @each_library
-def test_missing_field_of_a_custom_type_uses_that_types_description(library):
-    """When an object lacks a required field of a custom percentage type, decoding should fail with an error that quotes
-    the type's own description, "a percentage such as 25%".
+def test_error_for_a_missing_field_describes_its_custom_type(library):
+    """When a custom type is registered with the description "a percentage such as 25%" and an object lacks a required
+    field of that type, the decoding error should include the description.
     """
     (problem,) = problems(make(library, surge=(Percent, REQUIRED)), {})
     assert (problem.expected, problem.expected_types) == ("a percentage such as 25%", ("string",))
@@ -147,8 +147,8 @@ async def test_patch_can_rename_a_key_to_its_canonical_form(server):
 
 
 def test_converter_without_hints_gets_the_json():
-    """When a `dict[Duration, int]` or a tuple of Quantity has an attrs converter without type hints, the converter
-    should receive the unparsed JSON value.
+    """When an attrs field holds durations as dict keys or quantities in a fixed-length tuple, and its converter has no
+    type hints, the converter should receive the unparsed strings, such as "10m".
     """
 
     @attrs.define
@@ -176,8 +176,8 @@ def test_duration_and_quantity_in_a_named_tuple_are_parsed():
 
 
 def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
-    """When a field is a `dict[timedelta, int]`, its keys should be parsed as ISO 8601 ("PT60S"), and a warning should
-    recommend `informer.Duration`.
+    """When a field is a `dict[timedelta, int]`, the decoder should parse its keys as ISO 8601 ("PT60S"). Kubernetes
+    uses Go durations ("60s"), so a warning should recommend this library's `Duration` type, which parses those.
     """
     assert read(make("attrs", keys=(dict[timedelta, int], REQUIRED)), {"keys": {"PT60S": 1}}).keys == {
         timedelta(minutes=1): 1
@@ -187,8 +187,8 @@ def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
 
 @pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
 def test_pydantic_dataclass_with_nested_duration_is_decoded_by_pydantic(hint, value):
-    """When a pydantic dataclass uses this library's Duration type in a tuple or as a dict key, its other fields should
-    still be decoded by pydantic's rules, such as "PT60S" for one minute.
+    """When a pydantic dataclass uses this library's `Duration` type in a tuple or as a dict key, the library should let
+    pydantic decode the whole dataclass instead of using its own decoder.
     """
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))

@@ -11,8 +11,8 @@ from tests.models.writing import written_back
 
 
 async def test_item_moved_in_a_mixed_list_keeps_undeclared_fields(server):
-    """When a reconciler edits and swaps the two items of a list like `[[1], {"size": 1, "note": "kept"}]`,
-    `Context.patch` should keep `note`, even though the reconciler's attrs class declares no such field.
+    """When a reconciler edits an attrs instance and moves it within a list, `Context.patch` should keep that item's
+    JSON fields that the class does not declare, even if the list also holds other types.
     """
     item = make("attrs", size=(int, 0), zone=(str, ""))
     spec = make("attrs", items=(list[item | list[int]], REQUIRED))
@@ -27,8 +27,8 @@ async def test_item_moved_in_a_mixed_list_keeps_undeclared_fields(server):
 
 @pytest.mark.parametrize("first", [[1], {"a": 1}])
 async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first):
-    """When a reconciler appends to a list of attrs instances, `Context.patch` should keep an existing item's JSON
-    fields that the class does not declare. This holds even if an attrs converter changed another field's type.
+    """When a reconciler appends to a list of attrs instances, `Context.patch` should preserve the unknown JSON fields
+    of an existing item, even if an attrs converter altered that item during decoding.
     """
 
     def convert(value: Any) -> Any:

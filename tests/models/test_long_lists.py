@@ -47,8 +47,8 @@ def test_edited_items_without_a_distinctive_value_are_matched_by_index():
 
 
 async def test_reordering_unidentifiable_items_warns_of_lost_fields(server, caplog):
-    """When a reconciler edits and reverses a long list of items without unique values, `Context.patch` should warn that
-    it drops fields that their class does not declare. Guessing could attach those fields to the wrong items.
+    """When a reconciler edits and reorders list items so that they cannot be matched to the stored ones,
+    `Context.patch` should drop their unknown JSON fields with a warning, rather than attach them to the wrong items.
     """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 

@@ -33,8 +33,8 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
 async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
-    """When a user's class sorts a list during decoding, a later patch or apply should not mix up the stored fields of
-    nearly identical items, such as `Rule(limit=1)` and `Rule(limit=None)`.
+    """When a user's class sorts a list during decoding, a later patch or apply should keep each item's unknown JSON
+    fields with that item, even if items differ only by `limit=1` versus `limit=None`.
     """
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
@@ -45,8 +45,8 @@ async def test_sorted_items_differing_only_by_none_keep_their_fields(server, lib
 
 @each_call
 async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
-    """When a reconciler appends to a list whose item class defaults to `limit=5`, the patch or apply should leave
-    existing items as stored: an omitted `limit` stays omitted, and an explicit `limit: 5` stays explicit.
+    """When one list item omits a field and another sets it to its Python default, both decode to equal objects.
+    Appending a third item with `Context.patch` or `Context.apply` should leave both exactly as stored.
     """
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
@@ -97,8 +97,8 @@ async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
 
 
 async def test_removal_from_a_sorted_converted_list_removes_the_right_item(server):
-    """When an attrs converter sorts and parses the stored list ["b=2", "a=1"] and a reconciler then removes the item
-    for `a`, `Context.patch` should leave only the item for `b`.
+    """When a reconciler removes an item from a list, `Context.patch` should remove the same item on the server, even if
+    decoding had sorted the list and converted its strings to dicts.
     """
 
     @attrs.define

@@ -61,9 +61,9 @@ def differences(one: Any, other: Any, path: Path = ()) -> Iterator[Path]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_random_models_match_their_library_and_round_trip(library: str) -> None:
-    """When the informer decodes an object into a randomly generated class, the result should equal what the class's own
-    library, such as pydantic, produces. If one field is then edited, a patch or apply should change only that field.
+def test_random_classes_decode_and_round_trip_without_loss(library: str) -> None:
+    """When an object is decoded into a typed class and one field is edited, the resulting patch or apply should change
+    only that field. The test generates the classes at random.
     """
     changes = 0
     for seed in range(EXAMPLES):

@@ -92,17 +92,16 @@ def test_null_required_field_is_reported_as_missing(hint, value):
 
 
 def test_null_list_item_is_reported_as_invalid():
-    """When an item of a `list[int]` is null, it should be reported with pydantic's message, "Input should be a valid
-    integer", and not as a missing field.
+    """When `[null]` is decoded into a pydantic `list[int]` field, the error should say "Input should be a valid
+    integer" instead of reporting a missing field.
     """
     (problem,) = problems(model(list[int]), {"it": [None]})
     assert problem.reason == "Input should be a valid integer"
 
 
-def test_no_null_is_added_for_alias_choices_or_union_branches():
-    """When a nullable pydantic field has `AliasChoices("old", "new")` and an object has only `new`, the field should
-    get that value. Decoding normally inserts null for absent nullable fields, but must not do so for alias choices or
-    inside a union.
+def test_nullable_field_is_decoded_from_its_second_alias():
+    """When a nullable pydantic field has `AliasChoices("old", "new")` and an object has only `new`, the decoder should
+    set the field to that value, not to None.
     """
     choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
     assert read(model(int | None, choices), {"new": 1}).it == 1
@@ -110,8 +109,8 @@ def test_no_null_is_added_for_alias_choices_or_union_branches():
 
 
 def test_alias_path_tolerates_null_siblings_and_parents():
-    """When a field has `AliasPath("spec", "name")`, it should be read even if another field of the spec is null, and
-    get its default if the spec itself is null.
+    """When a pydantic field has `AliasPath("spec", "name")`, the decoder should fill it from `spec.name` even if
+    another spec field is null. If `spec` itself is null, the field should get its default.
     """
     field = pydantic.Field("default", validation_alias=pydantic.AliasPath("spec", "name"))
     assert read(model(str, field), {"spec": {"name": "a", "size": None}}).it == "a"
@@ -168,8 +167,8 @@ def test_values_are_not_coerced_by_default(hint, value):
 
 
 def test_value_replaced_by_a_validator_is_coerced():
-    """When a pydantic "before" validator turns "5x" into "5" for an int field, that string should be converted to 5,
-    although `Reader` normally rejects strings for ints.
+    """When a pydantic "before" validator turns "5x" into "5" for an int field, decoding should produce 5, although this
+    library normally rejects strings in int fields.
     """
 
     class Spec(pydantic.BaseModel):
@@ -183,9 +182,9 @@ def test_value_replaced_by_a_validator_is_coerced():
     assert read(Spec, {"size": "5x"}).size == 5
 
 
-def test_recursive_alias_is_read():
-    """When a pydantic field has the type alias `Nested = int | list[Nested]`, it should be read without endless
-    recursion.
+def test_field_with_a_recursive_type_alias_is_decoded():
+    """When a pydantic field has the recursive type alias `Nested = int | list[Nested]`, decoding `[1, [2]]` into it
+    should succeed without infinite recursion.
     """
     alias = pytest.importorskip("typing_extensions").TypeAliasType
     globals()["Nested"] = alias("Nested", "int | list[Nested]")
@@ -242,8 +241,8 @@ def test_model_validate_json_override_is_used():
 
 
 def test_timedelta_warns_unless_a_validator_parses_it(caplog):
-    """When a pydantic model has a timedelta field, `Reader` should warn, because pydantic does not parse Go durations.
-    It should not warn if the field has a BeforeValidator that parses the value.
+    """When a pydantic model has a timedelta field without a validator to parse it, the library should log a warning,
+    because pydantic does not parse Go durations.
     """
     Reader(model(Annotated[timedelta, pydantic.BeforeValidator(Duration.parse)]), THINGS)
     assert caplog.text == ""
@@ -251,9 +250,9 @@ def test_timedelta_warns_unless_a_validator_parses_it(caplog):
     assert "Thing.it is a timedelta" in caplog.text
 
 
-def test_python_mode_preserves_metadata_and_duration():
-    """When a pydantic model uses this library's `Metadata` or `Duration` type, the values should stay Python objects:
-    the constructor keeps a given Metadata instance, and `model_dump()` returns a timedelta rather than a string.
+def test_pydantic_keeps_metadata_and_duration_as_python_objects():
+    """When a pydantic model has fields of this library's `Metadata` or `Duration` type, their values should stay Python
+    objects. For example, `model_dump()` should not turn a duration into a string.
     """
     metadata = Metadata(name="a")
     assert model(Metadata)(it=metadata).it is metadata
@@ -291,9 +290,9 @@ class Plain:
         ({"it": (Annotated[int, seen], 0), "wait": (timedelta | None, None)}, False),
     ],
 )
-def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
-    """When a pydantic dataclass uses a feature that only pydantic can decode, such as an alias, field names should
-    become case-sensitive: the JSON key `NAME` no longer fills the attribute `name`.
+def test_dataclass_using_pydantic_features_is_decoded_by_pydantic(fields, by_pydantic):
+    """When a pydantic dataclass uses a pydantic-specific feature such as an alias, this library should let pydantic
+    decode it. The test can tell because pydantic matches field names case-sensitively, and this library does not.
     """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
@@ -328,7 +327,7 @@ def test_generic_dataclass_enforces_its_type_arguments():
 
 
 @pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
-def test_aliased_field_gets_its_default_for_null_under_its_python_name(setting):
+def test_null_field_gets_its_default_with_populate_by_name(setting):
     """When JSON is decoded into a pydantic model with `populate_by_name=True`, a null field should count as absent and
     get its default, even if the JSON uses the field's Python name instead of its alias.
     """
@@ -413,8 +412,8 @@ def test_optional_typed_dict_keys_stay_absent():
 
 
 def test_class_validated_by_a_function_has_no_fields():
-    """When a pydantic class is validated by a single custom function instead of field by field,
-    `pydantic_schemas.fields`, which lists the fields of a class, should yield nothing.
+    """When a class's pydantic schema is just one validator function and so declares no fields, the library's helper for
+    listing a schema's fields should return nothing instead of raising.
     """
     schema = core_schema.model_schema(make("pydantic"), core_schema.no_info_plain_validator_function(dict))
     assert [*pydantic_schemas.fields(schema, {})] == []

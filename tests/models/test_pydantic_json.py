@@ -40,9 +40,9 @@ async def test_unset_defaults_in_an_any_field_are_not_written(server):
     assert server.objects(WEBSITES)[0]["spec"] == {"it": {"size": 2, "zone": "a"}}
 
 
-async def test_new_nested_instance_omits_unset_none(server):
-    """When a patch adds a pydantic instance as a new field, it should include the instance's defaults, except for
-    fields that default to None and were never set.
+async def test_patch_that_adds_a_pydantic_instance_sends_defaults_except_none(server):
+    """When a reconciler adds a new pydantic instance to a spec, `Context.patch` should send default values such as
+    `size=3`, but omit fields left at a default of None.
     """
     part = make("pydantic", size=(int, 3), zone=(str | None, None))
     site = make("attrs", spec=(dict[str, Any], REQUIRED))
@@ -171,8 +171,8 @@ async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
 
 @pytest.mark.parametrize("key", [1, Enum("Tier", {"FIRST": "1"}).FIRST, Quantity(1)], ids=repr)
 async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
-    """When a reconciler replaces a map entry with a pydantic instance that sets only `size`, `Context.patch` should
-    keep the entry's other stored fields, even if the map's Python keys are not strings.
+    """When a reconciler patches a map entry with a partly filled pydantic instance, the unset fields should keep their
+    stored values, even if the entry's key is `1` in Python but `"1"` in JSON.
     """
     disk = make("pydantic", size=(int, 0), zone=(str, ""))
     spec = make("pydantic", disks=(dict[type(key), disk], REQUIRED))
@@ -222,8 +222,8 @@ async def test_assignment_inside_a_default_instance_is_written(server, is_assign
 
 @pytest.mark.parametrize("in_config", [True, False])
 async def test_validated_defaults_do_not_overwrite_stored_values(server, in_config):
-    """When a reconciler leaves a pydantic field unset, `Context.patch` should keep the server's value, even if
-    `validate_default=True` has converted the field's default to another type.
+    """When pydantic's `validate_default=True` converts the default of an unset field, `Context.patch` should not
+    mistake the conversion for a user's edit and overwrite the value on the server.
     """
     disk = make("pydantic", "Disk", size=(int, 0))
     options = {} if in_config else {"validate_default": True}

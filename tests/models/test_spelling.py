@@ -43,8 +43,8 @@ def read_all(model: type, *objects: Any) -> Reader:
 
 @each_kind
 def test_typo_in_an_optional_attribute_warns_once(library, caplog):
-    """When objects have `refresh` and the model has `refersh`, one warning should give both names, but not the field's
-    value.
+    """When objects with a `refresh` field are decoded into a class that misspells this optional field as `refersh`, the
+    library should log one warning that names both spellings.
     """
     model = spec_class(library, refersh=(Duration, Duration(minutes=10)))
     read_all(model, {"size": 1}, {})
@@ -106,8 +106,8 @@ def test_related_field_names_are_not_typos(library, attribute, key, caplog):
 
 @each_kind
 def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog):
-    """When a class attribute has already matched a JSON field in one object, the decoder should not report the
-    attribute as a possible typo just because a later object has a similarly named field.
+    """When a class declares `header` and an object has only `leader`, the decoder normally warns of a typo. It should
+    not warn if an earlier object did have `header`.
     """
     model = spec_class(library, header=(str, ""))
     read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
@@ -118,8 +118,8 @@ def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
 def test_exactly_matching_object_prevents_later_typo_warnings(library, caplog):
-    """When the first object has exactly the fields that its Python class declares, the decoder should not report an
-    attribute as a possible typo just because a later object has a similarly named field.
+    """When `{"header": "a"}` and then `{"leader": "b"}` are decoded into a class with a `header` attribute, the library
+    should not warn that `header` might be a typo for `leader`.
     """
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
@@ -152,9 +152,9 @@ def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
 
 
 @each_kind
-async def test_typo_in_a_required_attribute_offers_no_fix_command(server, library, caplog):
-    """When the model requires the misspelled field `domian` and objects have `domain`, the log should point out the
-    likely typo instead of suggesting a kubectl patch for the objects.
+async def test_typo_in_a_required_attribute_is_blamed_on_the_class(server, library, caplog):
+    """When objects fail to decode because a user's class misspells the required field `domain` as `domian`, the
+    informer should log the likely typo, and not advise patching the objects.
     """
     for name in "ab":
         server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"domain": "a.test"}})
@@ -188,9 +188,9 @@ def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
 
 
 @each_kind
-def test_no_typo_hint_if_both_names_are_declared_or_the_field_is_null(library):
-    """When a model class declares both `port` and `ports` and an object has only `ports`, the error for the missing
-    `port` should not suggest a typo. An explicit `port: null` should rule out a typo too.
+def test_missing_field_is_not_called_a_typo_of_another_declared_field(library):
+    """When a class declares both `port` and `ports` and an object has only `ports`, the decoding error should simply
+    say that `port` is missing, without calling the similar name a typo.
     """
     both = spec_class(library, port=(int, REQUIRED), ports=(int, 0))
     assert [problem.reason for problem in problems(both, {"ports": 1})] == ["required and missing"]
@@ -200,8 +200,8 @@ def test_no_typo_hint_if_both_names_are_declared_or_the_field_is_null(library):
 
 @each_kind
 def test_kubectl_patch_is_suggested_if_only_one_object_has_the_typo(library):
-    """When one object spells the required field `domain` correctly and a later one has `domian`, the library should
-    suggest repairing the later object with kubectl. The first object proves that the Python class is right.
+    """When one object spells the required field `domain` correctly and a later object misspells it as `domian`, the
+    library should suggest repairing the later object with `kubectl patch`.
     """
     reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
     with pytest.raises(UnfitError) as caught:
@@ -266,8 +266,8 @@ async def test_patch_and_apply_keep_hyphenated_field_names(server, library, call
 
 @derived_keys
 async def test_applied_config_map_does_not_inherit_hyphenated_field_names(server, library, caplog):
-    """When a reconciler uses one class for both a custom resource's spec and a new ConfigMap's data, `Context.apply`
-    should write the attribute `log_level` to the ConfigMap as `logLevel`, even if the custom resource uses `log-level`.
+    """When `Context.apply` creates a ConfigMap from a typed class, it should write the attribute `log_level` in the
+    default camelCase, even if the same class was used to decode `log-level` from a custom resource.
     """
     settings = make(library, "Settings", log_level=(str, "info"))
     child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
@@ -279,8 +279,8 @@ async def test_applied_config_map_does_not_inherit_hyphenated_field_names(server
 
 @pytest.mark.parametrize(("keys", "written"), [(["pod-ip"], "podIp"), (["pod-ip", "podIP"], "podIP")])
 async def test_patch_does_not_copy_hyphenated_field_names_from_another_resource(server, keys, written):
-    """When one class describes both ConfigMap data and a custom resource's spec, `Context.patch` should write the
-    attribute `pod_ip` to the custom resource in camelCase, even if a ConfigMap spells it `pod-ip`.
+    """When `Context.patch` adds a field to a custom resource, it should use the default camelCase, not a hyphenated
+    spelling seen in a ConfigMap. The library otherwise reuses spellings that it has decoded, such as `podIP`.
     """
     data = make("attrs", "Data", pod_ip=(str, ""))
     for n, key in enumerate(keys):
@@ -304,8 +304,8 @@ async def test_new_item_prefers_the_key_without_hyphens(server):
 
 @derived_keys
 async def test_class_used_only_for_patching_leaves_hyphenated_fields_alone(server, library):
-    """When a class is used only to build patches and never to decode objects, `Context.patch` should write its
-    `log_level` attribute as `logLevel` and leave an existing `log-level` field unchanged.
+    """When a class is used only for patching and never for decoding, `Context.patch` should not assume that its
+    attribute `log_level` means an existing `log-level` field. It should write the default camelCase name, `logLevel`.
     """
     settings = make(library, "Settings", log_level=(str, "info"), log_file=(str | None, None))
     theirs = {"log-level": "debug", "log-file": "a.log"}
@@ -314,8 +314,8 @@ async def test_class_used_only_for_patching_leaves_hyphenated_fields_alone(serve
 
 
 async def test_key_claimed_by_another_attribute_is_not_matched(server):
-    """When one attribute declares the JSON name `monitor-delay`, another attribute called `monitor_delay` should
-    neither read nor write that field.
+    """When an attrs class explicitly maps the JSON field `monitor-delay` to one attribute, the library should not also
+    map that field to a second attribute named `monitor_delay`.
     """
 
     @attrs.define
@@ -352,8 +352,8 @@ def test_typo_in_a_later_pydantic_attribute_warns(caplog):
 
 
 def test_json_name_first_seen_in_a_later_object_is_remembered():
-    """When the field `maxReplicas` first appears in the third object decoded, the decoder should still record it as the
-    JSON name of the attribute `max_replicas`, for use in later patches.
+    """When several objects are decoded and only the last has the field `maxReplicas`, the decoder should still remember
+    that spelling for the attribute `max_replicas`, so that later patches can use it.
     """
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)

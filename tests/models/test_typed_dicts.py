@@ -30,7 +30,9 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*ReadOnly")  # pydantic says th
 
 @each_library
 def test_wrapped_not_required_key_is_optional(library):
-    """When NotRequired is wrapped in Annotated or ReadOnly, the key should be optional, and its value still checked."""
+    """When a TypedDict field has `NotRequired` wrapped in `Annotated` or `ReadOnly`, the decoder should accept an
+    object without that field, but still reject a value of the wrong type.
+    """
     model = make(library, spec=(Total, REQUIRED))
     assert read(model, {"spec": {"plain": "a"}}).spec == {"plain": "a"}
     assert named(model, {"spec": {"outside": 5}}) == [("spec.plain", ""), ("spec.outside", "5")]
@@ -38,9 +40,8 @@ def test_wrapped_not_required_key_is_optional(library):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 def test_wrapped_required_key_is_not_enforced(library):
-    """When a `total=False` TypedDict nests `Required` inside `Annotated` in a string annotation, decoding should
-    deliberately treat that key as optional. Enforcing it would reject objects that earlier releases of this library
-    accepted.
+    """When a `total=False` TypedDict declares a field as `"Annotated[Required[str], ...]"`, the decoder should still
+    accept objects without that field. This is deliberate, because earlier releases accepted such objects.
     """
     model = make(library, spec=(Partial, REQUIRED))
     assert read(model, {"spec": {"direct": "a"}}).spec == {"direct": "a"}

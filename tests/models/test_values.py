@@ -51,7 +51,9 @@ def test_duration_survives_a_round_trip(value: timedelta) -> None:
 
 
 def test_duration_arithmetic_returns_durations() -> None:
-    """When arithmetic on a Duration yields a length of time, it should return a Duration."""
+    """When a Duration is added to a timedelta, negated, or multiplied or divided by a number, the result should be a
+    Duration rather than a plain timedelta.
+    """
     one, plain = Duration.parse("1h"), timedelta(minutes=40)
     results = [one + plain, plain + one, one - plain, plain - one, one * 2, 0.5 * one, one / 4, one // 4, one % plain]
     results += [-one, +one, abs(-one), divmod(one, plain)[1], copy.deepcopy(one), pickle.loads(pickle.dumps(one))]

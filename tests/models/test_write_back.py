@@ -50,8 +50,8 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
 
 @each_library
 async def test_none_clears_the_field_of_an_item(server, library):
-    """When a reconciler sets a field of a list item to None, `Context.patch` should clear the stored value: by writing
-    null if the item is a pydantic model, and otherwise by omitting the field.
+    """When a reconciler sets a field of a list item to None and calls `Context.patch`, the field's old value should be
+    gone from the object on the server.
     """
     item = make(library, name=(str, ""), size=(int | None, None))
     spec = make(library, items=(list[item], REQUIRED))
@@ -62,8 +62,8 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
 async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(server, library, stored):
-    """When a reconciler adds a list item with a field left at its default None, `Context.patch` should send null for an
-    attrs item, but omit the field for a pydantic item. The informer here has no class to decode into.
+    """When a patch adds a list item with a field left at its default None, `Context.patch` should send null if the item
+    is an attrs instance, but omit the field if it is a pydantic model.
     """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
@@ -71,8 +71,8 @@ async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(se
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When a reconciler patches an object with a typed instance, untouched defaults such as `ready=False` should be
-    added to the status but not to the spec, because the spec belongs to the user.
+    """When a reconciler builds a patch from a class with the default `ready=False`, a status patch should write that
+    default. A spec patch should not, because the spec belongs to the user.
     """
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))
@@ -116,8 +116,8 @@ async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 async def test_none_removes_a_spec_field_even_if_the_spec_class_has_metadata(server, library):
-    """When a reconciler patches a spec with `size=None`, the stored `size` should be removed. Patches skip None
-    defaults only in whole Kubernetes objects, and a `metadata` attribute does not make a spec one.
+    """When a reconciler patches a spec with `size=None`, `size` should be removed on the server, even if the spec's
+    Python class has a `metadata` attribute and so resembles a whole Kubernetes object.
     """
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
     found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
@@ -173,8 +173,8 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
 
 
 async def test_switching_union_class_writes_its_defaults(server):
-    """When a reconciler changes a field of type `Git | Bucket` from a Git to a Bucket, `Context.patch` should also
-    write Bucket's default `depth=1`, even though Git has the same default.
+    """When a field can hold either of two attrs classes and a reconciler switches it from one to the other,
+    `Context.patch` should write the new value in full, including fields left at their defaults.
     """
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
@@ -207,9 +207,8 @@ async def test_patch_adds_no_microseconds_to_a_whole_second_timestamp(server, st
 
 
 async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
-    """When a patch gives a timestamp as a string in a plain dict, `Context.patch` should send it unchanged, without
-    padding it to the stored value's microsecond precision. This holds even if another part of the patch is a class
-    instance that needs serializing.
+    """When a patch has the string "2031-01-01T00:00:00Z" in a plain dict, `Context.patch` should send that string
+    unchanged, even if the timestamp that it replaces has microseconds.
     """
     body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
     model = with_spec(dict, metadata=(Metadata, REQUIRED))
@@ -250,9 +249,9 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
         ([(True,), (1,)], [(1,), (True,)], [1, 0]),  # true is not 1
     ],
 )
-async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
-    """When a reconciler edits list items that have no `name`, `Context.patch` should preserve fields unknown to their
-    Python class by copying them from the most similar stored item. Without a clear match, nothing should be copied.
+async def test_unnamed_item_keeps_undeclared_fields_of_the_most_similar_old_item(server, old, new, notes):
+    """When a reconciler edits a list of unnamed items, `Context.patch` should match each new item to the most similar
+    old one, so that fields missing from the Python class are not lost.
     """
     stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
     items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
@@ -263,8 +262,8 @@ async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
 
 
 async def test_nested_list_edited_in_place_keeps_undeclared_fields(server):
-    """When a reconciler changes `a` in a nested list like `[[{"a": 1, "note": 0}]]` without moving the inner list,
-    `Context.patch` should keep `note`, even though the item's Python class declares no such field.
+    """When a reconciler changes only `a` in the nested list `[[{"a": 1, "note": 0}]]`, `Context.patch` should keep
+    `note`, even though the item's Python class has no such field.
     """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
@@ -280,8 +279,8 @@ def converting(hint: Any, converter: Any) -> type:
 
 
 async def test_filtered_list_keeps_undeclared_fields(server):
-    """When an attrs converter filters a list during decoding and a reconciler edits a remaining item, `Context.patch`
-    should keep that item's other stored fields, even those that its class does not declare.
+    """When a reconciler edits a list item, `Context.patch` should keep fields that the item's attrs class does not
+    declare, even if an attrs converter dropped earlier items from the list.
     """
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
@@ -310,8 +309,8 @@ async def test_removing_a_duration_from_a_sorted_list_keeps_the_right_one(server
 
 
 async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
-    """When `Context.patch` replaces a list item and so loses a nested field unknown to the item's Python class, it
-    should log a warning that names the field. Deleting an item without replacing it should log no such warning.
+    """When a list item on the server has a field that the user's Python class lacks, and a reconciler replaces that
+    item, `Context.patch` should log a warning that names the lost field.
     """
     inner = make("attrs", size=(int, 0))
     item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
@@ -327,9 +326,9 @@ async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
     assert "spec.items replaces an item that has inner.note, which" in caplog.text
 
 
-async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
-    """When an object's existing list items spell the attribute `pod_ip` as `podIP`, `Context.patch` should use that
-    spelling for a new item of the same class, even in another list.
+async def test_new_item_uses_the_same_json_field_name_as_existing_items(server):
+    """When the JSON field `podIP` of a list item was decoded into the Python attribute `pod_ip`, `Context.patch` should
+    also write `podIP`, not `podIp`, for a newly added item.
     """
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
     spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
@@ -471,8 +470,8 @@ async def test_true_in_place_of_one_is_a_change(server):
 
 
 async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
-    """When a reconciler replaces the typed list item named "b" with the plain dict `{"name": "c"}`, `Context.patch`
-    should drop all of the old item's fields without warning of data loss, because the replacement is deliberate.
+    """When a reconciler replaces an attrs instance in a list with a plain dict that has a different `name`,
+    `Context.patch` should write exactly that dict, without warning that the old item's fields are lost.
     """
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
@@ -484,8 +483,8 @@ async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a list has items whose `name` is empty or a number, `Context.patch` should not use `name` as the merge key.
-    An item whose name changes should therefore keep its other stored fields.
+    """When a list contains empty or numeric `name` values and a reconciler renames an item, `Context.patch` should
+    treat it as the same item, and keep the fields that the user's Python class lacks.
     """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
@@ -495,16 +494,16 @@ async def test_empty_or_numeric_names_do_not_identify_items(server, names):
 
 
 async def test_changed_default_map_is_written_in_full(server):
-    """When an absent map field is decoded as its class's default `{"a": 1}` and a reconciler adds the key `b`,
+    """When a map is absent on the server but defaults to `{"a": 1}` in Python, and a reconciler adds the key `b`,
     `Context.patch` should write both `a` and `b`.
     """
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
 
 
-async def test_none_in_place_of_a_default_factory_removes_the_field(server):
-    """When a patch is a dataclass with `spec=None`, and `spec` has a `default_factory`, the stored spec should be
-    removed.
+async def test_explicit_none_removes_a_field_that_defaults_to_an_empty_dict(server):
+    """When a dataclass's `spec` defaults to an empty dict and a reconciler passes an instance with `spec=None` to
+    `Context.patch`, the object's spec should be removed on the server.
     """
 
     @dataclasses.dataclass
@@ -544,8 +543,8 @@ async def test_none_entry_added_by_a_converter_is_not_written(server):
 
 
 async def test_template_field_reset_to_its_default_is_written(server):
-    """When a reconciler resets a field from 3 to its default 0 inside an embedded template that has its own `metadata`,
-    `Context.patch` should write the 0.
+    """When a reconciler changes `spec.template.size` from 3 to 0, `Context.patch` should write the 0, even though 0 is
+    the default in the template's Python class.
     """
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
     stored = {"template": {"metadata": {"name": "t"}, "size": 3}}

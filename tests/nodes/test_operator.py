@@ -83,9 +83,8 @@ async def reconciles(scene: Scene, website: str) -> None:
 
 
 async def test_rollout_releases_the_lease_and_exits_cleanly(scene: Scene, manifest: list[Object]) -> None:
-    """When an operator's two-replica Deployment gets a `kubectl rollout restart`, the leader should release its Lease
-    and both old pods should exit with code 0. Reconciles should work before and after, as non-root and with only the
-    generated RBAC role.
+    """When an operator's two-replica Deployment gets a `kubectl rollout restart`, the leader should release its Lease,
+    both old pods should exit with code 0, and reconciling should resume.
     """
 
     async def reported() -> bool:

@@ -93,8 +93,8 @@ def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
 
 
 def test_metrics_have_the_documented_common_labels() -> None:
-    """When the library exports a metric, it should have labels that identify its origin: `resource` and `informer`, or
-    `controller`, or `manager`. The `eviction_*` metrics are exempt.
+    """When the library exports a metric, the metric's labels should say which informer, controller or manager it comes
+    from. The `eviction_*` metrics are exempt.
     """
     for name, (_, _, labels) in FAMILIES.items():
         assert labels >= COMMON or labels & CONTROLLERS or name.startswith("eviction"), name
@@ -228,7 +228,9 @@ def test_promtool_accepts_the_rules_and_their_tests(command: list[str], tmp_path
 
 @pytest.mark.real_time
 def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
-    """When a drain times out, the alert in eviction.md should fire, and resolve after an hour."""
+    """When a node drain times out, the Prometheus alert `DrainTimedOut` from docs/eviction.md should fire, and should
+    stop firing about an hour after the timeout.
+    """
     (block,) = re.findall(r"^```yaml\n(.*?)^```$", (DOCS / "eviction.md").read_text(), re.MULTILINE | re.DOTALL)
     rules = {"groups": [{"name": "drainer", "rules": yaml.safe_load(block)}]}
     (tmp_path / "drainer.yaml").write_text(yaml.safe_dump(rules))

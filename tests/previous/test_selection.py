@@ -11,7 +11,7 @@ class OwnError(ValueError):
 
 
 @pytest.mark.parametrize("kind", [TypeError, ValueError, RuntimeError])
-def test_match_is_ignored_for_type_value_and_runtime_errors(kind):
+def test_old_tests_accept_reworded_messages_for_programming_mistakes(kind):
     """When the previous release's tests run against the current code, `pytest.raises` should be patched to ignore
     `match=` for a plain TypeError, ValueError or RuntimeError. Those messages report programming mistakes and may be
     reworded.
@@ -25,8 +25,8 @@ def test_match_is_ignored_for_type_value_and_runtime_errors(kind):
     ("expected", "raised"), [(ValueError, OwnError), (InformerError, InformerError), (KeyError, KeyError)]
 )
 def test_match_is_enforced_for_key_errors_and_custom_exceptions(expected, raised):
-    """When `pytest.raises` is patched so that an older release's tests tolerate some reworded errors, it should still
-    enforce `match=` for KeyError and custom exceptions, whose messages must not change.
+    """When the previous release's tests run against the current code, they should fail if the message of a KeyError or
+    a custom exception no longer satisfies their `pytest.raises(match=...)`.
     """
     with raises_in_any_wording(expected, match="old"):
         raise raised("old")
@@ -34,9 +34,9 @@ def test_match_is_enforced_for_key_errors_and_custom_exceptions(expected, raised
         raise raised("new")
 
 
-def test_lenient_raises_fails_on_a_wrong_or_missing_exception():
-    """When `pytest.raises` is patched so that an older release's tests tolerate some reworded errors, it should still
-    fail if the wrong type of exception is raised, or none at all.
+def test_raises_in_any_wording_fails_on_a_wrong_or_missing_exception():
+    """When a block raises the wrong type of exception or none at all, `raises_in_any_wording` should fail the test.
+    That helper is a variant of `pytest.raises` that tolerates reworded messages.
     """
     with pytest.raises(ValueError, match="old"), raises_in_any_wording(TypeError, match="old"):
         raise ValueError("old")

@@ -63,9 +63,9 @@ async def create(cluster, namespace, name):
     return await cluster.create(CONFIG_MAPS, {"metadata": {"name": name, "namespace": namespace}})
 
 
-async def test_calls_made_during_an_outage_finish_after_the_restart(server, cluster, delays):
-    """When methods such as `relist` are called on a blocking (synchronous) informer while the API server is down, they
-    should finish after the restart. Retries should be at most `max_backoff` apart.
+async def test_calls_made_during_an_outage_finish_once_the_server_is_back(server, cluster, delays):
+    """When methods such as `relist` are called on a synchronous informer while the API server is down, the calls should
+    succeed once the server is back.
     """
     first, second = await cluster.namespace(), await cluster.namespace()
     await create(cluster, first, "bad")

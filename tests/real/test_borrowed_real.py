@@ -42,9 +42,9 @@ async def official_whoami(client):
     return await asyncio.to_thread(ask)
 
 
-async def test_borrowed_client_authenticates_as_the_same_user(core, path):
-    """When `Borrowed` reuses the credentials of an official Kubernetes client (a certificate, token, token file or exec
-    plugin), the server should see the same user as for that client's own requests.
+async def test_reused_client_credentials_authenticate_as_the_same_user(core, path):
+    """When this library reuses the credentials of an official `kubernetes` client, such as a certificate or token, the
+    API server should see the same user as for that client's own requests.
     """
     token = token_of(await core.account(may_read(CONFIG_MAPS)))
     path.with_name("token").write_text(token)

@@ -131,7 +131,9 @@ async def test_watch_from_a_compacted_version_raises_an_expired_error(server: Ow
 
 @pytest.mark.one_client
 async def test_handlers_receive_only_the_changes_missed_in_an_outage(server: OwnServer, cluster: Cluster) -> None:
-    """When etcd is compacted during an outage, handlers should receive exactly the changes that they missed."""
+    """When objects change and etcd is compacted while an informer is disconnected from the API server, the informer
+    should relist and call its event handlers only for the objects that were added, updated or deleted.
+    """
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     for name in ("stays", "changes", "goes"):
         await cluster.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": {"n": 1}})

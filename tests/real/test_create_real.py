@@ -112,8 +112,8 @@ async def test_switch_to_recreate_suggests_a_working_patch(core: Cluster, place:
 
 
 async def test_apply_error_suggests_a_fix_for_an_object_without_managed_fields(core: Cluster, place: Place):
-    """When `context.apply` changes an env var from `value` to `valueFrom` in a Deployment without managedFields, the
-    422 error should suggest `take_fields_of=['before-first-apply']`, and that argument should make the apply succeed.
+    """When the API server rejects `context.apply` because an old field is left over in a Deployment without
+    managedFields, the error should suggest an extra argument. Retrying with that argument should succeed.
     """
     body = deployment(shop(replicas=0))
     await place.create(DEPLOYMENTS, "shop", spec=body["spec"])
@@ -127,7 +127,7 @@ async def test_apply_error_suggests_a_fix_for_an_object_without_managed_fields(c
     assert container(result)["env"] == env
 
 
-async def test_repeatedly_replacing_pods_is_not_a_write_fight(core: Cluster, place: Place, caplog):
+async def test_replacing_pods_repeatedly_does_not_warn_of_competing_controllers(core: Cluster, place: Place, caplog):
     """When pods keep failing or being deleted, the operator in docs/howto/create.md should replace them. It should not
     log the "keeps repeating" warning, which is meant for two controllers that undo each other's writes.
     """

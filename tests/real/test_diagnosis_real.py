@@ -117,8 +117,8 @@ async def test_scan_traces_a_logged_decoding_error_to_the_invalid_field(core: Cl
 
 
 async def test_client_go_log_identifies_the_invalid_nodepool(core: Cluster, scan: Any) -> None:
-    """When client-go fails to decode a NodePool, `scan --error` should find the object from the log, even without
-    permission to read CRDs.
+    """When client-go logs that it cannot decode a NodePool and a user passes that log to the command `kube-informer
+    scan --error`, the command should name the invalid NodePool and field.
     """
     resource, namespace = await core.nodepools(), await core.namespace()
     for name, timeout in {"good": "10m", "bad": "1"}.items():

@@ -209,9 +209,11 @@ async def judge(kubeconfig: Path, scenes: dict[str, Scene], cache: Path) -> None
     assert drained or len(scenes) < SCENES_AT_ONCE, "kubectl has removed no pod at all, so it has judged nothing"
 
 
-async def test_drain_is_no_worse_than_kubectl_in_regression_scenarios(core_kubeconfig: Path, tmp_path: Path) -> None:
-    """When `kube-informer drain` and `kubectl drain` face the same difficult setup, such as a system-critical pod
-    beside a PDB-protected pod, kube-informer should do no worse. For example, it must succeed wherever kubectl does.
+async def test_drain_succeeds_wherever_kubectl_does_in_predefined_scenarios(
+    core_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """When `kube-informer drain` and `kubectl drain` run on the same predefined workloads and PDBs, kube-informer
+    should succeed wherever kubectl does, and remove the pods that kubectl removes.
     """
     await judge(core_kubeconfig, KNOWN, tmp_path)
 

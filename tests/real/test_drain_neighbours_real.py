@@ -54,9 +54,9 @@ class Draining:
 
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
-async def test_drain_waits_for_a_pod_that_a_webhook_orphans(pool: Pool, selector: str) -> None:
-    """When an eviction succeeds but the pod keeps running, `drain` should wait until someone else deletes the pod. Here
-    an admission webhook adds `dryRun` to the eviction request, and removes the pod's labels and ownerReferences.
+async def test_drain_waits_for_a_pod_that_a_webhook_keeps_running(pool: Pool, selector: str) -> None:
+    """When an admission webhook turns an eviction into a dry run, so that the request succeeds but the pod keeps
+    running, the drain should wait until someone else deletes the pod.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
@@ -175,8 +175,8 @@ async def whole(pool: Pool, node: str, throttle: EvictionThrottle) -> None:
 
 @pytest.mark.parametrize("way", [whole, by_hand])
 async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way: Any) -> None:
-    """When each VM pod has its own PDB that blocks eviction, the drain should still request every eviction without
-    backing off. As in KubeVirt, the request makes a webhook migrate the VM, which ends the pod.
+    """When pods run KubeVirt-style virtual machines that migrate only once their eviction is requested, the drain
+    should request every pod's eviction without backing off, even though PDBs reject those requests.
     """
     (node,) = await pool.nodes(1)
     await asyncio.gather(*(pool.machine(name, node) for name in "abc"))
@@ -186,9 +186,9 @@ async def test_evictions_that_trigger_migrations_are_not_delayed(pool: Pool, way
 
 
 @pytest.mark.parametrize("way", [whole, by_hand])
-async def test_frequent_pdb_updates_do_not_starve_eviction_retries(pool: Pool, way: Any) -> None:
-    """When a PDB that blocks evictions is updated more often than the `EvictionThrottle` retry interval, the drain
-    should still retry the blocked pods, alternating between them.
+async def test_blocked_evictions_are_retried_while_the_pdb_keeps_changing(pool: Pool, way: Any) -> None:
+    """When a PDB blocks the eviction of two pods, the drain should keep retrying both evictions, even while the PDB's
+    annotations are constantly being updated.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 3)

@@ -65,8 +65,7 @@ async def test_critical_pod_is_evicted_last(pool: Pool, workload: Resource, limi
 
 async def test_pdb_is_reported_as_stuck_after_a_scale_down(pool: Pool) -> None:
     """When a Deployment is scaled down to its PDB's `minAvailable` during a drain, the drain should report that the PDB
-    can never allow a disruption. System-critical pods are normally evicted last, but the drain should now evict them
-    without waiting for the blocked pod.
+    would block evictions even with all its pods ready.
     """
     nodes = await database(pool, DEPLOYMENTS, {"minAvailable": 2})
     heard: asyncio.Queue[NodeProgress] = asyncio.Queue()

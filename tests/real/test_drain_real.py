@@ -144,8 +144,8 @@ async def test_cancelled_drain_stops_completely_and_can_be_repeated(pool: Pool) 
 
 
 async def test_pod_that_tolerates_the_cordon_is_evicted_once(pool: Pool) -> None:
-    """When a pod that tolerates the cordon was scheduled on an already cordoned node, `drain` should evict it. If its
-    replacement lands on the same node, `drain` should leave the replacement there and report it in `left`.
+    """When an evicted pod's replacement tolerates the cordon and lands on the same node, the drain should finish
+    without evicting the replacement, and report that it remains on the node.
     """
     (node,) = await pool.nodes(1)
     await cordon(pool.cluster.client, node)
@@ -187,7 +187,9 @@ async def test_grace_period_is_shortened_and_deletion_bypasses_the_pdb(pool: Poo
 
 
 async def test_drain_succeeds_if_the_node_is_deleted(pool: Pool) -> None:
-    """When a node and then its pod are deleted while a PDB blocks the eviction, the drain should succeed."""
+    """When a drain is waiting for a PDB-protected pod and someone deletes both the node and that pod, the drain should
+    report the node as drained.
+    """
     (node,) = await pool.nodes(1)
     await pool.app("db", 1)
     await pool.budget("db", 0)

@@ -223,8 +223,10 @@ async def test_missing_pod_or_namespace_counts_as_gone(world: World) -> None:
 
 
 @old_only
-async def test_terminating_namespace_is_not_a_missing_permission(world: World) -> None:
-    """When the pod's namespace is being deleted, the eviction's error should be classified as `NAMESPACE_TERMINATING`."""
+async def test_eviction_error_identifies_a_terminating_namespace(world: World) -> None:
+    """When an eviction is rejected because the pod's namespace is being deleted, the error should be classified as
+    `NAMESPACE_TERMINATING`.
+    """
     pod = await world.pod("web-0")
     await world.cluster.request("DELETE", f"/api/v1/namespaces/{world.namespace}")
     assert (await world.refusal(pod)).kind is K.NAMESPACE_TERMINATING

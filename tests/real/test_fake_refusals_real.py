@@ -173,9 +173,9 @@ async def test_request_validation_matches_the_real_server(core: Cluster, name: s
         assert await both.agree("PATCH", f"{everywhere}/new{DRY}", new, APPLY) == 404
 
 
-async def test_table_of_built_in_kinds_matches_discovery(cluster: Cluster) -> None:
-    """When a real server's discovery lists a built-in resource, `built_in_kind` should return the same kind, and
-    `Resource.parse` should agree on whether the resource is namespaced.
+async def test_hard_coded_resource_table_matches_discovery(cluster: Cluster) -> None:
+    """When a real API server's discovery lists a built-in resource, this library's hard-coded table of resources should
+    agree on its kind and on whether it is namespaced.
     """
     paths = ["/apis/apiextensions.k8s.io/v1"]
     if cluster.serves_core:

@@ -357,8 +357,8 @@ def test_config_map_responses_match_the_real_server(core_kubeconfig: Path) -> No
 
 
 async def test_ownership_of_empty_maps_matches_the_real_server(core_kubeconfig: Path) -> None:
-    """When two managers apply an empty map, the fake and the real API server should find the same owners and the same
-    conflict.
+    """When two field managers both server-side apply a ConfigMap with `data: {}`, the fake API server should return the
+    same responses as a real one, including managedFields and any conflict errors.
     """
     empty = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "labels": {}}, "data": {}}
     managers = ("m1", "m1", "m2", "m2&force=true")

@@ -205,9 +205,9 @@ async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge
 
 
 @pytest.mark.parametrize("name", JUDGES)
-async def test_commands_restore_the_valid_object(core: Cluster, name: str) -> None:
-    """When fields, list items or map values of any type are invalid, the kubectl commands that a scan suggests should
-    be able to restore the original, valid object.
+async def test_suggested_kubectl_commands_repair_invalid_fields(core: Cluster, name: str) -> None:
+    """When `scan` finds objects with invalid fields, it should suggest kubectl commands to repair them. Running those
+    commands with the correct values filled in should fix the fields and change nothing else.
     """
     judge, sorts = JUDGES[name]
     await fix_all(core, [*generated(random.Random(name), sorts, required=name != "checks")], judge())
@@ -296,9 +296,9 @@ async def test_commands_restore_an_object_with_a_client_model(core: Cluster, cli
 
 
 @pytest.mark.parametrize("name", [name for name in JUDGES if "=" in name])
-async def test_no_command_replaces_valid_values(core: Cluster, name: str) -> None:
-    """When a user's validator rejects a nested object such as `spec.range` as a whole, a scan for invalid objects
-    should report that path but offer no repair command. Replacing `spec.range` would overwrite its valid fields too.
+async def test_scan_suggests_no_kubectl_patch_that_would_overwrite_valid_fields(core: Cluster, name: str) -> None:
+    """When a user's validator rejects the nested object `spec.range` as a whole, `scan` should report it without
+    suggesting a kubectl command to replace it, because that would overwrite its valid fields too.
     """
     judge, sorts = JUDGES[name]
     good, _ = next(generated(random.Random(name), sorts, required=False))

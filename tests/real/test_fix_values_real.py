@@ -34,9 +34,8 @@ PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#",
 
 @pytest.mark.parametrize("shell", SHELLS)
 async def test_fix_command_parses_the_new_value_as_json(core: Cluster, shell: str) -> None:
-    """When `scan` suggests a kubectl command to fix a field, that command should parse the user's new value as JSON.
-    Text that is not JSON, such as `010`, should be rejected for an integer or array field, and stored as a string if
-    the field's type is unknown.
+    """When `scan` suggests a kubectl command to repair an integer or array field, the command should read the new value
+    as JSON from the shell variable `VALUE`, and reject invalid JSON such as `010`.
     """
     chance = random.Random(shell)
     resource, namespace = await core.widgets(), await core.namespace()
@@ -107,8 +106,8 @@ async def commands_for(core: Cluster, capsys: Any, resource: Any, namespace: str
 async def test_fix_command_preserves_the_digits_that_the_user_entered(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When `scan` suggests a kubectl command to set a field of unknown type, that command should preserve the digits
-    that the user enters. `5` is stored as a number, but `1.30` as a string, because as a number it would become 1.3.
+    """When `kube-informer scan` suggests a kubectl command to fill in a missing, schemaless field, running it with the
+    shell variable `VALUE=1.30` should store the string "1.30", not the number 1.3.
     """
     chance = random.Random(0)
     numbers = ["5", "-1.3", "0.000001", "1766769344000000001", "1.23456789012345"]
@@ -132,8 +131,8 @@ async def test_fix_command_preserves_the_digits_that_the_user_entered(
 async def test_value_is_stored_with_a_type_that_the_server_accepts(
     core: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """When `kube-informer scan` prints a kubectl command that sets a missing field to `$VALUE`, the command should send
-    a type that the field's schema accepts. For example, `VALUE=1.5` becomes a string in an int-or-string field.
+    """When `kube-informer scan` suggests a kubectl command to fill in a missing field, the command should convert the
+    user's input to the field's type. For example, 4711 becomes a string in a label, but an integer in `runAsUser`.
     """
     properties = {
         "version": {"type": "string"},

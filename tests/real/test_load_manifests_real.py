@@ -57,8 +57,8 @@ def test_kubectl_rejects_the_same_files(directory: Path, case: str) -> None:
 
 
 def test_ambiguous_scalars_are_read_as_in_kubectl(directory: Path) -> None:
-    """When values and keys look almost like numbers, dates or booleans, `load_manifests` should read them as kubectl
-    does.
+    """When a YAML manifest has ambiguous unquoted keys or values, such as `on`, `0b1` or `2024-01-01`, `load_manifests`
+    should parse them as kubectl does.
     """
     chance = random.Random(1)
     pieces = [*"0011789._+-eExXoyNT=é", ":3", "0x", "0b1", "on", "2024-01-01", "1234567", "e1"]

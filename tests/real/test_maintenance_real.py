@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When PDBs block the drains of two nodes, the operator in docs/examples/maintenance.py should keep reconciling at
-    its usual rate, but retry a blocked eviction at most every 30 s. Each node should have its own drain timeout.
+    """When a PDB blocks a node's drain, the operator in docs/examples/maintenance.py should retry the eviction at most
+    every 30 seconds, while it keeps reconciling at its usual rate.
     """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
     nodes: dict[str, str] = {}

@@ -209,8 +209,8 @@ class Widget:
 
 
 async def test_typed_operator_writes_computed_quantities_and_durations(core: Cluster) -> None:
-    """When an operator computes quantities and durations from a model and writes them, the server should store the
-    results.
+    """When a reconciler does arithmetic on quantities and durations and writes the results, they should be stored in
+    Kubernetes notation: half of `1Gi` as `512Mi`, and nine times `10m` as `1h30m0s`.
     """
     client, widgets, namespace = (
         importlib.import_module(f"{core.package}.client"),

@@ -319,8 +319,8 @@ async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Clust
 
 
 async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
-    """When someone adds verbs to an RBAC role that the operator applies without an owner reference (`owned=False`), the
-    operator should restore the rules, even after a restart.
+    """When someone adds verbs to a ClusterRole that an operator manages with `context.apply`, the operator should
+    restore the original rules, even if the edit was made while the operator was stopped.
     """
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]
     widened = {"rules": [rules[0] | {"verbs": ["*"]}]}
@@ -347,9 +347,9 @@ async def test_manually_widened_role_is_corrected(core: Cluster, place: Place):
 
 @pytest.mark.parametrize("with_fields", [True, False])
 async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fields):
-    """When an operator's PVC is restored from a backup without its owner reference, `context.apply` should recognize
-    the PVC by its managedFields and add the reference again. Without managedFields, it should fail and suggest a
-    kubectl command that fixes this.
+    """When an operator's PVC is restored from a backup without its owner reference, `context.apply` should add the
+    reference again. If managedFields were lost too, the user must first run a kubectl command given in the error
+    message.
     """
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data"}, "spec": spec}

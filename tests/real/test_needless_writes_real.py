@@ -183,9 +183,9 @@ async def test_rejected_apply_takes_no_fields(core: Cluster, namespace):
     assert found["data"] == {"mine": "1", "a": "1"}
 
 
-async def test_takeover_removes_fields_written_through_another_api_version(core: Cluster, namespace, caplog):
-    """When `context.apply` takes over an HPA from a field manager that used another API version, it should remove that
-    manager's leftover fields. If the server cannot remove a field, a warning should be logged.
+async def test_apply_removes_an_old_managers_fields_across_api_versions(core: Cluster, namespace, caplog):
+    """When the field manager "old" set an HPA's `behavior` through autoscaling/v2, `context.apply(...,
+    take_fields_of=["old"])` should remove that field, even though the applied manifest uses autoscaling/v1.
     """
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
     old_version = evolve(AUTOSCALERS, version="v1")

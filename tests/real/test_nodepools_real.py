@@ -23,11 +23,11 @@ from tests.real.test_informer_real import filled_in, node_pool
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_pools_are_retired_independently_across_a_restart(
+async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When three NodePools are scaled to zero, docs/examples/nodepools.py should drain and delete their nodes
-    independently, even across a restart. An invalid or PDB-blocked NodePool should not hold up the others.
+    """When several NodePools are scaled to zero, the operator in docs/examples/nodepools.py should drain and delete a
+    healthy pool's node without waiting for pools that are invalid or blocked by a PDB.
     """
     program, pool, resource = example("nodepools"), Pool(core, await core.namespace()), await core.nodepools()
     await core.discovered(resource)

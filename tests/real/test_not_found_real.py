@@ -37,7 +37,9 @@ async def test_404_means_gone_only_for_a_missing_object(cluster: Cluster, serves
 
 
 async def test_error_for_a_singular_name_suggests_the_plural(cluster: Cluster) -> None:
-    """When an informer is given a custom resource's singular, its error should name the resource that is served."""
+    """When an informer is mistakenly created for the resource `widget` instead of `widgets`, `wait_for_sync` should
+    raise an error that suggests the plural name.
+    """
     widgets = await cluster.widgets()
     await cluster.discovered(widgets)
     async with InformerFactory(await cluster.api_client()) as factory:

@@ -218,8 +218,9 @@ def documented_difference(state: dict, ours: str, kubectl: str) -> str:
 async def test_rollout_verdicts_match_kubectl(
     core_kubeconfig: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `rolled_out` and `kubectl rollout status` see the same workload status, they should agree on whether the
-    rollout is finished. `rolled_out` deliberately waits longer in a few cases, such as an unfinished scale-down.
+    """When the predicate `rolled_out` reports that a rollout has succeeded or failed, `kubectl rollout status` should
+    report the same. `rolled_out` may wait longer than kubectl only in documented cases, such as an unfinished
+    scale-down.
     """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     recorded = {resource: [] for resource in KINDS}

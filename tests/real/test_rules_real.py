@@ -156,9 +156,9 @@ async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[t
         assert (await refused(cluster, resource, namespace, spec), found_bad(spec)) == (not good, not good), spec
 
 
-async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When the CLI turns client-side field checks into CRD validation rules and they are installed, the server should
-    reject exactly the objects that fail those checks.
+async def test_generated_crd_rules_reject_objects_that_fail_client_side_checks(core: Cluster, printed: Any) -> None:
+    """When `kube-informer scan --print-rules` generates CRD validation rules from client-side checks such as "this
+    field must be a duration", the rules should reject exactly the objects that fail those checks.
     """
     resource = await core.widgets(schema=SCHEMA)
     rules = await printed(core, resource, *CHECKS)
@@ -170,10 +170,9 @@ async def test_crd_rules_reject_what_checks_find(core: Cluster, printed: Any) ->
     await agrees_with_checks(core, resource, SPECS)
 
 
-async def test_admission_policy_rejects_what_checks_find(core: Cluster, printed: Any) -> None:
-    """When `scan --print-rules` generates a ValidatingAdmissionPolicy from checks such as "this field must be a
-    duration", the API server should reject exactly the objects that fail those checks. This includes fields that a CRD
-    validation rule cannot cover.
+async def test_generated_policy_rejects_objects_that_fail_client_side_checks(core: Cluster, printed: Any) -> None:
+    """When `kube-informer scan --print-rules` generates a ValidatingAdmissionPolicy from client-side checks such as
+    "this field must be a duration", the policy should reject exactly the objects that fail those checks.
     """
     resource = await core.widgets(schema=SCHEMA)
     more = [

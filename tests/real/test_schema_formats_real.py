@@ -68,9 +68,9 @@ async def test_a_format_agrees_with_the_server(core: Cluster, name: str) -> None
     assert not disagreements, f"{len(disagreements)} values, such as {list(disagreements.items())[:25]}"
 
 
-async def test_root_keywords_count_the_standard_fields(core: Cluster) -> None:
-    """When a CRD's root schema has `minProperties` and `maxProperties`, `checks.schema` should count `apiVersion`,
-    `kind` and `metadata` as the server does.
+async def test_property_count_limits_include_api_version_kind_and_metadata(core: Cluster) -> None:
+    """When a CRD limits the number of top-level fields with `minProperties` and `maxProperties`, both the API server
+    and this library's client-side validator should include `apiVersion`, `kind` and `metadata` in the count.
     """
     namespace = await core.namespace()
     resource = Resource(f"{namespace}.kube-informer.test", "v1", "widgets", kind="Widget")

@@ -71,8 +71,8 @@ def judged(check: checks.Check, resource: Resource, spec: Any) -> list[str]:
 
 
 async def test_every_schema_keyword_agrees_with_the_server(crd: Cluster) -> None:
-    """When the API server and `checks.schema` validate the same spec, they should report the same invalid fields, for
-    every OpenAPI keyword and format.
+    """When a custom resource violates its CRD's OpenAPI schema, this library's client-side validator, `checks.schema`,
+    should report the same invalid fields as the API server.
     """
     resource = await crd.widgets(schema=SPEC_SCHEMA)
     check = checks.schema(crd_with({**SPEC_SCHEMA}))

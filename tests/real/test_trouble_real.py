@@ -55,9 +55,9 @@ async def test_optional_informer_tracks_crd_installation_and_removal(
         assert informer.size == 0
 
 
-async def test_crd_removal_is_detected_without_a_watch(core: Cluster) -> None:
-    """When a CRD is deleted while no watch is open, `OptionalListerWatcher.list` should report the resource as not
-    installed.
+async def test_listing_an_optional_resource_detects_that_its_crd_was_deleted(core: Cluster) -> None:
+    """When a CRD is deleted after its objects were listed, `OptionalListerWatcher.list` should eventually return a
+    result marked `NOT_INSTALLED` instead of raising the server's 404 error.
     """
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
@@ -126,9 +126,8 @@ async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> N
 async def test_finalizing_objects_outside_the_label_selector_is_opt_in(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When an object stops matching the informer's label selector and is later deleted, a finalizer registered with
-    `unselected=True` should still run, even after a restart. Without that option, the controller should only log a
-    warning when the object stops matching.
+    """When an object stops matching the informer's label selector and is later deleted, the controller should still run
+    its finalizer, provided that the user opted in to this with `finalizer(..., unselected=True)`.
     """
     namespace, finalized = await core.namespace(), Calls()
     role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}

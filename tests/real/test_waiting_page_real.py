@@ -80,9 +80,8 @@ async def test_pod_wait_ignores_terminating_and_completed_pods(
 
 
 async def test_operator_condition_tracks_the_rollout(core_kubeconfig: Path) -> None:
-    """When a Deployment's rollout succeeds, gets stuck and is repaired, the operator in docs/waiting.md should show
-    each state in a condition of the owning custom resource. That page's example function `check_rollout` should report
-    failure while the rollout is stuck, and success after the repair.
+    """When a Deployment's rollout gets stuck and later recovers, the example operator in docs/waiting.md should report
+    each change in a status condition of the custom resource that owns the Deployment.
     """
     operator, check = program("waiting", "add_website_controller"), program("waiting", "check_rollout")
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:

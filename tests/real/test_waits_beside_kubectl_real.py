@@ -441,8 +441,8 @@ def outcomes(kubeconfig: Path) -> dict[str, BaseException | None]:
 def test_wait_for_and_kubectl_handle_edge_cases_as_documented(
     name: str, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When `wait_for` and kubectl wait for the same object, each should succeed, fail or keep waiting as documented.
-    For example, if a Job fails, `wait_for` should raise, while `kubectl wait --for=condition=Complete` keeps waiting.
+    """When a Job fails, `wait_for` should raise an error, whereas `kubectl wait --for=condition=Complete` keeps
+    waiting. Each of the other test cases compares `wait_for` with kubectl in another edge case.
     """
     monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:

@@ -218,9 +218,9 @@ def deployment(image: str = "web:1") -> dict[str, Any]:
     }
 
 
-async def test_apply_is_skipped_until_an_owned_field_changes(core: Cluster, place: Place):
-    """When the server normalizes values and other managers write their own fields, `context.apply` should skip the
-    apply until a field that it owns changes.
+async def test_repeated_apply_is_skipped_until_an_applied_field_changes(core: Cluster, place: Place):
+    """When `context.apply` is called again with the same manifest, it should skip the write unless someone has changed
+    a field that the manifest sets.
     """
     secret = {"metadata": {"name": "web"}, "stringData": {"a": "b"}}
     cases = [
@@ -268,8 +268,8 @@ async def test_write_fight_warning_names_the_field_and_the_other_manager(core: C
 
 
 async def test_server_warnings_are_logged_once_and_secrets_are_redacted(core: Cluster, place: Place, caplog):
-    """When the API server returns the same warning for several writes, the operator should log it only once.
-    Separately, the error for a rejected write to a Secret should not contain the Secret's data.
+    """When the API server responds to writes with warnings or errors, the library should pass them on without logging
+    the same warning twice or exposing a Secret's data.
     """
     await place.create(SECRETS, "s", data={"a": "aHVudGVyMg=="})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
@@ -286,7 +286,9 @@ async def test_server_warnings_are_logged_once_and_secrets_are_redacted(core: Cl
 
 
 async def test_write_to_a_terminating_namespace_logs_no_error(core: Cluster, place: Place, caplog):
-    """When a reconcile cannot create an object because the namespace is terminating, it should not log an error."""
+    """When a reconciler cannot create an object because the namespace is terminating, the controller should log the
+    failure at INFO level, not as an error.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     doomed = Place(core, await core.namespace())
     await core.create(SECRETS, {"metadata": {"name": "hold", "namespace": doomed.name, "finalizers": HOLD}})
@@ -329,8 +331,8 @@ OLD_RULES = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["create"
     ("role", "blocks"), [("adopting", [True, True]), ("safe", [True, None]), ("old", [None, None])]
 )
 async def test_apply_works_when_owner_reference_permissions_are_enforced(openshift, caplog, role, blocks):
-    """When setting `blockOwnerDeletion` requires an extra RBAC permission, as on OpenShift, `context.apply` should
-    succeed for new and existing objects. If the Role is insufficient, it should omit that flag and warn once.
+    """When a cluster requires extra RBAC permissions to set `blockOwnerDeletion`, as OpenShift does, `context.apply`
+    should still succeed. An operator without those permissions should omit the flag and log one warning.
     """
     async with openshift.cluster() as cluster:
         rules = OLD_RULES if role == "old" else await generated_rules(role == "adopting")

@@ -246,8 +246,8 @@ async def one_on_its_way(api: Any) -> AsyncIterator[Callable[[Coroutine[Any, Any
 
 
 async def test_renewal_during_a_list_is_a_connection_error(world: World, client: str):
-    """When the client certificate is reloaded while a LIST is connecting, the LIST should fail with a connection error,
-    and a retry should succeed.
+    """When reloading the client certificate closes the HTTP session that a pending LIST is using, the LIST should fail
+    with an ordinary connection error, and a retry should succeed.
     """
     world.install(world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
@@ -279,9 +279,9 @@ async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, c
         assert (await evict(api, pod)).outcome is Outcome.EVICTED
 
 
-async def test_client_bug_is_not_mistaken_for_a_renewal(world: World, client: str):
-    """When a user's aiohttp trace hook raises AssertionError during a request, the caller should get that error. It
-    should not be mistaken for the AssertionError that reloading the client certificate can cause.
+async def test_assertion_error_from_a_trace_hook_reaches_the_caller(world: World, client: str):
+    """When a user's aiohttp trace hook raises AssertionError during a request, the library should pass that exception
+    to the caller instead of reporting it as a connection error.
     """
     world.install(world.old.issue("first"))
 

@@ -174,8 +174,8 @@ async def test_content_of_an_invalid_secret_is_not_leaked(judge: str, resource: 
 @pytest.mark.long
 @pytest.mark.parametrize(("verb", "answers"), [("list", LISTS), ("watch", WATCHES)], ids=["list", "watch"])
 async def test_faulty_responses_leak_neither_secrets_nor_tokens(verb: str, answers: dict[str, Fault]):
-    """When a request for Secrets gets a faulty response, the library should reveal neither a Secret nor the client's
-    token.
+    """When an informer for Secrets gets a bad response, such as truncated JSON or an error page, its logs and error
+    messages should contain neither Secret data nor the client's bearer token.
     """
     outlet = Outlet()
     rules = []
@@ -293,9 +293,9 @@ async def test_echoed_credentials_are_redacted(said: str, code: int):
     assert not outlet.leaks
 
 
-def test_sample_secret_contains_every_planted_value():
-    """When this file's sample Secret is serialized, it should contain every string that the leak tests search for,
-    apart from the client's token. Otherwise those tests would prove nothing.
+def test_sample_secret_contains_the_values_that_must_not_leak():
+    """When the test helper `secret()` builds a Secret, the result should contain the confidential values that other
+    tests search for in logs. Otherwise those tests could never detect a leak.
     """
     texts = to_bytes(secret("a")).decode()
     assert all(planted in texts for planted in PLANTED if planted != TOKEN)

@@ -378,7 +378,7 @@ async def test_callers_own_requests_still_follow_redirects(ours: FakeApiServer):
             assert (response.status, len(response.history)) == (200, 1)
 
 
-async def test_an_informer_stays_with_its_server(ours: FakeApiServer):
+async def test_informer_does_not_follow_redirects_to_another_server(ours: FakeApiServer):
     """When the API server temporarily redirects all requests to another server, the informer should send nothing there,
     and afterwards cache only the objects of its own server.
     """

@@ -29,8 +29,8 @@ async def never_runs(manager: Manager) -> None:
 async def test_start_times_out_if_the_operator_never_runs_its_manager(
     program: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the operator under test never awaits `manager.run()`, `FakeDeployment.start` should raise a TimeoutError
-    that says so.
+    """When a test launches an operator with the helper `FakeDeployment.start` and the operator never awaits
+    `manager.run()`, the helper should raise a TimeoutError that names the missing call.
     """
     monkeypatch.setattr("informer.testing.deployment._PATIENCE", 20.0)
     async with FakeApiServer() as server:
@@ -45,9 +45,8 @@ async def test_start_times_out_if_the_operator_never_runs_its_manager(
 
 
 async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When tests run inside a pod, the test helpers should find the operator's leader election Lease in that pod's
-    namespace. `FakeApiServer.role` should generate an RBAC rule for Leases, and `FakeDeployment.take_lease` should make
-    the operator lose its leadership.
+    """When an operator's tests run inside a pod, as in CI, this library's test helpers should look for the operator's
+    leader election Lease in that pod's namespace.
     """
     file = tmp_path / "namespace"
     file.write_text("ci")

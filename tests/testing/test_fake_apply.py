@@ -19,7 +19,9 @@ async def apply(http: Http, body: object, *, manager: str = "operator", path: st
 
 
 async def test_apply_creates_then_updates(server: FakeApiServer, http: Http):
-    """When an object is applied repeatedly, it should be created first, and then be updated only if it differs."""
+    """When a client server-side applies an object several times, the fake API server should create it the first time,
+    and afterwards update it only if the manifest has changed.
+    """
     status, made = await apply(http, widget("a", size=1))
     assert (status, made["spec"]) == (201, {"size": 1})
     assert await apply(http, widget("a", size=1)) == (200, made)

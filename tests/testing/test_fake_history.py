@@ -123,7 +123,9 @@ def test_merge_patch_is_idempotent(target, patch):
     ],
 )
 def test_merge_patch_matches_the_rfc_examples(target, patch, expected):
-    """When RFC 7396's examples are applied, the results should be the RFC's."""
+    """When the fake API server's `merge_patch` function is given the examples from RFC 7396 (JSON Merge Patch), it
+    should return the results that the RFC lists.
+    """
     before = json.dumps(target)
     assert merge_patch(target, patch) == expected
     assert json.dumps(target) == before

@@ -189,7 +189,9 @@ async def test_expired_continue_token_gets_410_and_a_new_token(server: FakeApiSe
 
 
 async def test_version_zero_ignores_the_limit(server: FakeApiServer, http: Http):
-    """When a LIST has resourceVersion=0, it should ignore the limit, as the watch cache does."""
+    """When a LIST has `resourceVersion=0`, the fake API server should ignore `limit` and return all objects, as a real
+    server's watch cache does.
+    """
     for name in "abc":
         server.create(WIDGETS, widget(name))
     _, body = await http("GET", PATH, resourceVersion="0", limit="1")

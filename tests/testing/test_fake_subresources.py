@@ -16,7 +16,7 @@ DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
 MERGE = "application/merge-patch+json"
 
 
-async def test_scale_and_log_are_served_and_appear_in_the_role(server: FakeApiServer):
+async def test_scale_and_log_are_served_and_included_in_generated_rbac_rules(server: FakeApiServer):
     """When a client scales a Deployment and reads a pod's log, the fake API server should serve both requests.
     `FakeApiServer.role`, which derives RBAC rules from recorded requests, should then list both subresources.
     """

@@ -106,8 +106,8 @@ async def test_disabled_bookmarks_are_not_sent(server: FakeApiServer, http: Http
         assert await events(answer) == []
 
 
-async def test_server_limits_an_endless_watch(server: FakeApiServer, http: Http):
-    """When a watch has no `timeoutSeconds`, the server should end it after 30 to 60 minutes."""
+async def test_watch_without_a_timeout_ends_after_30_to_60_minutes(server: FakeApiServer, http: Http):
+    """When a watch has no `timeoutSeconds`, the fake API server should end it after 30 to 60 minutes."""
     async with http.watch(resourceVersion="1") as answer:
         assert await events(answer) == []
     assert 1800 <= loop_time() - 1000 <= 3600
@@ -197,9 +197,9 @@ async def test_inconsistent_streaming_list_options_are_rejected(http: Http, quer
         assert message in (await answer.json())["message"]
 
 
-async def test_streaming_lists_can_be_rejected_or_left_unmarked(server: FakeApiServer, http: Http):
-    """When the server option `streaming_lists` is "refused", a watch with `sendInitialEvents` should get 422. With
-    "unmarked", the watch should never get the initial-events-end bookmark.
+async def test_fake_server_can_reject_streaming_lists_or_omit_their_end_bookmark(server: FakeApiServer, http: Http):
+    """When the fake API server is set to simulate unsupported or broken streaming lists, a watch with
+    `sendInitialEvents` should either get a 422 or never get the initial-events-end bookmark, depending on the setting.
     """
     server.watch_rules.streaming_lists = "refused"
     async with http.watch(**STREAM) as answer:
@@ -340,8 +340,8 @@ async def test_initial_events_can_be_turned_off(server: FakeApiServer, http: Htt
 
 
 async def test_resource_added_after_the_restored_version_can_be_watched(server: FakeApiServer, http: Http):
-    """When `server.restore` rolls back to a resourceVersion from before a resource was registered, a watch of that
-    resource from that version should work instead of getting 410.
+    """When the fake API server simulates an etcd restore, a watch from the restored resourceVersion should receive new
+    events instead of a 410, even if the watched resource type did not exist at that version.
     """
     server.remove_resource(WIDGETS)
     server.create(CLUSTERS, {"metadata": {"name": "c"}})

@@ -426,9 +426,9 @@ async def test_all_resources_share_one_version_counter(server: FakeApiServer):
         server.resource_version = "5"
 
 
-async def test_kubernetes_asyncio_client_works(server: FakeApiServer):
-    """When the kubernetes_asyncio client is pointed at the fake API server, ordinary `CoreV1Api` and `CustomObjectsApi`
-    calls, such as create and patch, should work.
+async def test_kubernetes_asyncio_client_can_read_write_and_watch_objects(server: FakeApiServer):
+    """When the kubernetes_asyncio client connects to the fake API server, the client should be able to create, list,
+    patch, watch and delete pods, and to create and patch custom resources.
     """
     from kubernetes_asyncio import client, watch
 
@@ -456,7 +456,9 @@ async def test_kubernetes_asyncio_client_works(server: FakeApiServer):
 
 
 def test_role_names_may_contain_colons() -> None:
-    """When a name contains a colon, it should be accepted for a ClusterRole, but rejected for a custom resource."""
+    """When an object's name contains a colon, the fake cluster should accept the name for a ClusterRole, but reject it
+    for a custom resource.
+    """
     roles = Resource.parse("clusterroles.v1.rbac.authorization.k8s.io")
     cluster = FakeCluster([roles, WIDGETS])
     assert (

@@ -31,9 +31,9 @@ async def test_rules_apply_in_order(server: FakeApiServer, http: Http):
     assert [request.status for request in server.lists(WIDGETS)] == [429, 200, 503, 503, 200]
 
 
-async def test_unlimited_rule_applies_until_removed(server: FakeApiServer, http: Http):
-    """When a fault is added with `times=None`, it should affect every matching request until `faults.remove` or
-    `faults.clear` is called.
+async def test_error_injected_with_times_none_repeats_until_removed(server: FakeApiServer, http: Http):
+    """When a test injects an error response into the fake API server with `times=None`, every matching request should
+    get that error until the test removes it.
     """
     rule = server.faults.add(match(), faults.Answer(500, "x", content_type="text/plain"), times=None)
     server.faults.add(match("get"), faults.Answer(501, "x", content_type="text/plain"), times=None)
@@ -71,8 +71,8 @@ async def test_fault_applies_only_if_all_criteria_match(server: FakeApiServer, h
 
 
 async def test_status_answer_sends_a_kubernetes_status(server: FakeApiServer, http: Http):
-    """When a test injects an error with `faults.status_answer`, the client should receive a Kubernetes Status with the
-    given code, reason and Retry-After header, indented if `pretty=True`.
+    """When a test injects an error into the fake API server with `faults.status_answer`, the response body should be a
+    Kubernetes Status object with the given code, reason and message.
     """
     answer = faults.status_answer(504, "Timeout", "late", causes=[{"message": "x"}], retry_after=3, pretty=True)
     server.faults.add(GET_LIST, answer)
@@ -105,7 +105,9 @@ async def test_script_sends_each_step_on_time(server: FakeApiServer, http: Http)
 
 
 async def test_empty_script_sends_an_empty_200(server: FakeApiServer, http: Http):
-    """When a response is replaced by an empty `faults.Script()`, the client should receive a 200 with an empty body."""
+    """When a test gives the fake API server a scripted response for a watch, and the script has no steps, the client
+    should receive a 200 with an empty body.
+    """
     server.faults.add(GET_WATCH, faults.Script())
     async with http.watch() as answer:
         assert (answer.status, await answer.read()) == (200, b"")

@@ -291,8 +291,10 @@ OPERATIONS = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from(["1", "2
 
 @settings(deadline=None, max_examples=60)
 @given(before=OPERATIONS, after=OPERATIONS, limit=st.sampled_from([None, 1, 2]))
-def test_list_and_watch_lead_to_the_servers_state(before, after, limit):
-    """When a client lists in pages while objects change and then watches, it should end with what a fresh list shows."""
+def test_paginated_list_followed_by_a_watch_misses_no_change(before, after, limit):
+    """When objects change during a paginated list and the watch that follows it, `FakeListerWatcher` should report
+    those changes, so that the caller ends up with exactly the current objects and resourceVersions.
+    """
 
     def play(source: FakeListerWatcher, operations: list[tuple[str, str | None]]) -> None:
         present = {obj["metadata"]["name"] for obj in source.cluster.objects(WIDGETS)}

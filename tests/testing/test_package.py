@@ -21,8 +21,8 @@ import informer.testing
     ],
 )
 def test_import_loads_no_unneeded_module(statement: str, absent: list[str]):
-    """When a module is imported, it should not load dependencies that it does not need. For example, `import
-    informer.testing` should not load aiohttp.
+    """When a program only runs `import informer` or `import informer.testing`, the import should not load aiohttp or
+    kubernetes_asyncio.
     """
     code = f"{statement}; import sys; print([name for name in {absent!r} if name in sys.modules])"
     root = Path(informer.testing.__file__).parents[2]

@@ -49,9 +49,9 @@ def test_concurrent_writes_reach_a_watch_in_order(threaded):
     assert versions == list(range(2, 102))
 
 
-def test_watch_controls_work_from_another_thread(threaded):
-    """When a test calls `drop_events` and `expire_watches` on a server that runs in another thread, an open watch
-    should omit the dropped event and end with a 410.
+def test_events_can_be_dropped_and_watches_expired_from_another_thread(threaded):
+    """When the fake API server runs in a background thread, a test should still be able to hide events from an open
+    watch with `drop_events`, and end that watch with a 410 by calling `expire_watches`.
     """
     with connection(threaded) as client:
         client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
@@ -66,8 +66,8 @@ def test_watch_controls_work_from_another_thread(threaded):
 
 
 def test_stateful_methods_run_in_the_serving_thread():
-    """When a public method of `FakeApiServer` accesses the server's state, it should have the decorator that runs it in
-    the server's background thread.
+    """When a public method of `FakeApiServer` accesses the server's state, the method should have a decorator such as
+    `@in_serving_thread`, which forwards calls to the server's background thread.
     """
     methods = inspect.getmembers(FakeApiServer, inspect.isfunction)
     direct = {name for name, method in methods if name[0] != "_" and not hasattr(method, "__wrapped__")}

@@ -87,7 +87,7 @@ def test_now_returns_real_time_outside_a_loop():
 
 
 @pytest.mark.real_time
-async def test_marked_tests_run_on_an_ordinary_loop():
+async def test_real_time_marker_runs_a_test_with_the_real_clock():
     """When a test has `@pytest.mark.real_time`, it should run on an ordinary event loop with the real clock. By
     default, async tests here run with a simulated clock.
     """
@@ -95,7 +95,7 @@ async def test_marked_tests_run_on_an_ordinary_loop():
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
 
 
-async def test_sockets_work_across_virtual_time():
+async def test_simulated_clock_does_not_advance_while_tcp_data_is_in_transit():
     """When a TCP server and its client both run on `VirtualTimeLoop`, the loop should not advance its simulated clock
     while data is in transit between them.
     """
@@ -133,9 +133,9 @@ async def test_time_stands_still_while_a_job_runs():
     assert loop_time() == START + 1
 
 
-async def test_time_stands_still_for_a_cancelled_waiter_until_the_thread_is_done():
-    """When a task that awaits `asyncio.to_thread` is cancelled, the virtual clock should still wait for the thread to
-    finish.
+async def test_simulated_clock_waits_for_the_thread_of_a_cancelled_task():
+    """When `asyncio.to_thread` runs on an event loop with a simulated clock, the clock should not advance until the
+    thread finishes, even if the task that awaits the thread is cancelled.
     """
     release, finished = threading.Event(), threading.Event()
     started = asyncio.Event()
@@ -313,8 +313,8 @@ def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str],
 
 
 async def test_timers_still_fire_after_years():
-    """When the simulated clock of `VirtualTimeLoop` has advanced by ten years, timers should still fire on time. By
-    then, adding a nanosecond to `loop.time()` is lost to floating-point rounding.
+    """When the simulated clock of `VirtualTimeLoop` has advanced by ten years, timers should still fire on time,
+    despite the lower floating-point precision of such large clock values.
     """
     decade = 3650 * 86_400
     await asyncio.sleep(decade)

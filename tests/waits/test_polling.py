@@ -75,8 +75,8 @@ async def test_polling_detects_creation_and_deletion() -> None:
 
 
 async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
-    """When RBAC permissions change while `wait_for` is polling, the call should notice: it should report a 403 if
-    `list` is revoked, and switch to watching once it is allowed to.
+    """When `wait_for` polls because RBAC forbids `watch`, it should switch to watching once that permission is granted.
+    If it loses `list` permission instead, it should raise an error that mentions the 403.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")

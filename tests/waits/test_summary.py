@@ -83,15 +83,15 @@ def restarted(*, ready, **state):
     ],
 )
 def test_summary_names_what_blocks_the_object(parts, expected) -> None:
-    """When an awaited object is not progressing, for example because it is paused or its controller has not observed
-    its generation, the one-line summary of its status should name that cause.
+    """When `summarize` describes an object's status for a timeout error message, it should say why the object is not
+    progressing, for example because `spec.paused` is set.
     """
     assert summary(**parts) == expected
 
 
 def test_summary_omits_the_crash_of_a_recovered_container() -> None:
-    """When a container is Ready again after a crash, the one-line summary of the awaited pod's status should not
-    mention the crash.
+    """When `summarize` describes a pod's status for a timeout error message, it should not mention an earlier crash of
+    a container that is Ready again.
     """
     assert "exited" not in summary(**restarted(ready=True, running={}))
 

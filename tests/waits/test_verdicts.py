@@ -182,9 +182,9 @@ async def test_exception_of_the_condition_propagates_unchanged(error) -> None:
     assert raised.value is error
 
 
-async def test_model_decodes_the_object_or_raises_quarantined_error() -> None:
-    """When `wait_for` is given a `model` such as `V1Job`, it should use instances of that class for the condition and
-    the result, and raise QuarantinedError if the object cannot be decoded.
+async def test_wait_for_decodes_into_the_given_class_or_names_the_invalid_field() -> None:
+    """When `wait_for` is given a class such as `model=V1Job`, it should return the object as an instance of that class.
+    If decoding fails, it should raise an error that names the invalid field.
     """
     async with serving_a_job() as (server, api):
         theirs = await begin(api, model=V1Job)

@@ -121,9 +121,9 @@ async def test_non_utf8_header_fails_the_request(server, user):
     assert server.headers == []
 
 
-async def test_client_changes_apply_to_the_next_request(server):
-    """When the caller changes the token or headers of an official ApiClient, its asyncio adapter `Borrowed` should use
-    them for the next request. A changed host, or a line break inside a header, should raise ApiError.
+async def test_changed_token_and_headers_apply_to_the_next_request(server):
+    """When a user hands the library an official Kubernetes ApiClient and later changes that client's token or headers,
+    the library should use the new values in its next request.
     """
     client = official_client(server.url, token="1")
     async with Borrowed(client) as api:
@@ -190,8 +190,8 @@ async def test_exec_plugin_runs_once_for_concurrent_requests(server, path, plugi
 
 
 async def test_slow_refresh_is_shared_with_the_next_request(server):
-    """When a request times out while an official ApiClient's `refresh_api_key_hook` is still running, the hook should
-    not block the event loop, and the next request should use its result instead of calling the hook again.
+    """When a request times out while the official client's `refresh_api_key_hook` is still fetching a token, the next
+    request should wait for that token instead of calling the hook again.
     """
     calls, go_on = [], threading.Event()
 

@@ -178,8 +178,8 @@ async def test_oidc_tokens_are_renewed_in_memory(
 async def test_ambient_credentials_are_never_sent(
     server: FakeApiServer, home: Path, monkeypatch: pytest.MonkeyPatch, user: dict[str, str]
 ) -> None:
-    """When a client from `connect_from_data` gets a 401, it should not fall back to credentials from ~/.kube/config,
-    ~/.netrc or the default Configuration.
+    """When a client built from an in-memory kubeconfig gets a 401, it should not fall back to credentials from
+    ~/.kube/config, ~/.netrc or the default Configuration.
     """
     write(home / ".kube/config", server.url, me={"token": "ambient"})
     (home / ".netrc").write_text("default login me password ambient")

@@ -107,7 +107,9 @@ async def test_storing_tokens_preserves_the_rest_of_the_file(
 
 @pytest.mark.parametrize(("indent", "by"), [(None, "Zoë"), ("\t", "🙂")])
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
-async def test_json_stays_json(provider: Provider, path: Path, indent: str | None, by: str, token: str | None) -> None:
+async def test_saving_renewed_tokens_keeps_a_kubeconfig_in_json_format(
+    provider: Provider, path: Path, indent: str | None, by: str, token: str | None
+) -> None:
     """When renewed OIDC tokens are saved to a kubeconfig in JSON format, the file should remain JSON, with only the
     tokens changed.
     """

@@ -36,9 +36,9 @@ from tests.support import PODS
         ("PATCH", b"a: 1", "application/apply-patch+yaml; charset=utf-8"),
     ],
 )
-async def test_sender_and_api_client_send_the_same_request(server, path, method, body, content_type):
-    """When the same write is sent by the lightweight client from `open_sender` and by the ApiClient from `connect`, the
-    two HTTP requests should differ only in the version in the User-Agent header.
+async def test_built_in_client_sends_the_same_request_as_kubernetes_asyncio(server, path, method, body, content_type):
+    """When the same write is sent through the library's built-in HTTP client and through kubernetes-asyncio, the two
+    requests should be identical apart from the User-Agent header.
     """
     write(path, f"{server.url}/prefix/", me={"token": "t", "as": "zoë", "as-groups": ["a", "b"]})
     options = {"body": body, "content_type": content_type, "query": {"fieldManager": "a/b é&+%2F"}, "timeout": 5}

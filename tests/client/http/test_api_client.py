@@ -48,9 +48,9 @@ def answered(server: FakeApiServer) -> list[tuple[str, int | None]]:
     return [(one.verb, one.status) for one in server.requests]
 
 
-async def test_informer_lists_watches_and_quarantines(server: FakeApiServer, api: Any) -> None:
-    """When an informer uses a client from kubernetes-asyncio or from `kubernetes.aio`, it should list, watch for
-    changes and quarantine invalid objects.
+async def test_informer_lists_watches_and_validates_with_either_client(server: FakeApiServer, api: Any) -> None:
+    """When an informer uses either kubernetes-asyncio or the official `kubernetes.aio` client, it should list, watch
+    for changes, and leave an invalid object out of the lister's results until the object is fixed.
     """
     for name, timeout in (("a", "10m"), ("b", "1")):
         server.create(WIDGETS, {"metadata": {"name": name}, "spec": {"timeout": timeout}})
@@ -162,7 +162,7 @@ async def test_failed_list_raises_api_error_with_either_client_package(
     assert (caught.value.status, caught.value.reason) == (status, reason)
 
 
-async def test_a_watch_outlives_the_clients_own_limit(server: FakeApiServer, api: Any) -> None:
+async def test_idle_watch_outlives_the_clients_default_request_timeout(server: FakeApiServer, api: Any) -> None:
     """When a watch is idle for longer than the official Python client's default request timeout of five minutes, it
     should stay open and deliver the next event.
     """
@@ -253,9 +253,9 @@ async def test_client_class_is_rejected(client: str, api: Any) -> None:
         InformerFactory(type(api))
 
 
-def test_exception_without_a_status_is_not_a_server_response(client: str) -> None:
-    """When an exception has no HTTP status, such as a ValueError, `refusal()`, which extracts the server's error
-    response from an exception, should return None.
+def test_server_response_is_none_for_an_exception_without_http_status(client: str) -> None:
+    """When an exception has no HTTP status, as after a failed connection, extracting the API server's response from it
+    should return None.
     """
     assert refusal(ValueError("x")) is None
     assert refusal(ApiError("no connection")) is None

@@ -66,9 +66,9 @@ async def test_full_batch_is_read_before_the_delay_ends() -> None:
 
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
-async def test_processing_time_does_not_add_to_the_batching_delay() -> None:
-    """When a busy watch is read in batches to save CPU, each event should reach the consumer within 20 ms, including
-    the time spent processing earlier events.
+async def test_batched_events_arrive_within_20_ms_despite_processing_time() -> None:
+    """When a busy watch is read in batches, each event should arrive within 20 ms of the write that caused it, even if
+    the consumer spends some time on every event.
     """
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 

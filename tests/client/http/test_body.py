@@ -95,11 +95,11 @@ def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes
 
 
 @given(st.lists(LINE, min_size=1, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40), st.data())
-def test_rest_returns_the_line_and_the_remaining_body(
+def test_line_reader_can_return_the_current_line_and_remaining_body(
     lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject
 ) -> None:
-    """When code stops reading a watch response line by line and asks for the rest, it should get the current line and
-    everything after it. This allows a multi-line error response to be parsed.
+    """When the line reader for watch responses is asked midway for the remaining body, it should return the current
+    line and everything after it. This allows a multi-line error response to be parsed.
     """
     lines = [line for line in lines if line not in (b"", b"\r")] or [b"x"]
     at = data.draw(st.integers(0, len(lines) - 1))

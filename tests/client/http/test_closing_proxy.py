@@ -127,11 +127,11 @@ async def test_every_page_arrives(
 
 
 @adjustable
-async def test_large_page_lost_to_an_unannounced_close_succeeds_on_retry(
+async def test_large_list_succeeds_on_retry_behind_a_proxy_that_disconnects(
     tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a 20 MB LIST fails because a proxy closed the connection, the next `list()` call should return every item.
-    This proxy closes right after sending each response, without a `Connection: close` header.
+    """When a large LIST fails because a proxy disconnects before the client has read everything sent, a retry should
+    succeed. After such a failure, the client buffers the whole response as it arrives.
     """
     read, barrier = Body.read, threading.Barrier(2, timeout=60)
 

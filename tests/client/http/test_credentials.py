@@ -74,7 +74,9 @@ def jwt(subject: str, serial: int = 0) -> str:
 
 @pytest.mark.long
 async def test_exec_plugin_runs_once_for_all_informers(client: str, server: FakeApiServer, home: Home) -> None:
-    """When the token of an exec plugin expires, the factory's informers should ask the plugin again, once for all of them."""
+    """When several informers share a client and its token expires, the kubeconfig's exec plugin should run once to
+    renew the token, not once per informer.
+    """
     home.token.write_text("t-1")
     server.tokens = {"t-2"}
     async with await open_configured(client, str(home.kubeconfig)) as api:
@@ -179,7 +181,7 @@ async def test_malformed_kubeconfig_does_not_mask_the_401(
 
 
 @pytest.mark.long
-async def test_factory_on_unauthorized_replaces_the_kubeconfig_refresh(
+async def test_401_calls_the_users_callback_instead_of_the_exec_plugin(
     client: str, server: FakeApiServer, home: Home
 ) -> None:
     """When an `InformerFactory` is given an `on_unauthorized` callback, its informers should handle a 401 by calling

@@ -63,8 +63,8 @@ async def test_401_is_retried_only_once(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize(("status", "text"), [(409, "409: GET"), (200, "ConnectionError")])
 async def test_truncated_response_raises_api_error(status: int, text: str) -> None:
-    """When the connection drops in the middle of a response body, `request()` should raise ApiError. The error should
-    report the HTTP status for a 409, and a connection error for a 200.
+    """When the connection drops in the middle of a response body, the request should raise ApiError. If the server had
+    already sent an error status such as 409, the exception should report that status.
     """
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
         server.faults.add(match(), faults.Script(b'{"kind":"', End.DROP, status=status))

@@ -258,8 +258,8 @@ async def test_connection_refused_error_names_the_request() -> None:
 
 
 async def test_exhausted_pool_times_out(server: FakeApiServer) -> None:
-    """When all of a client's pooled connections stay busy, a LIST should fail with "no connection within 10 s". The
-    test hides the pool behind a wrapper, because the library would otherwise enlarge the pool.
+    """When every connection in a client's pool stays busy and the pool cannot grow, a LIST should time out after 10 s
+    instead of waiting forever.
     """
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1

@@ -15,9 +15,9 @@ from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, op
 
 @pytest.mark.long
 @pytest.mark.real_time
-async def test_fatal_reason_names_the_blocking_reconcile() -> None:
-    """When a reconcile blocks the event loop for so long that the Lease is lost, the message passed to the `on_fatal`
-    callback should name the object and the blocking function, and suggest `asyncio.to_thread`.
+async def test_lost_lease_message_names_the_reconcile_that_blocked_the_loop() -> None:
+    """When a reconcile function blocks the event loop until the leader loses its Lease, the fatal error message should
+    name that function and the object being reconciled, and suggest `asyncio.to_thread`.
     """
     reasons: list[str] = []
     ended = threading.Event()

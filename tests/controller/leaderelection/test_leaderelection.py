@@ -161,8 +161,8 @@ async def test_renewals_keep_the_labels_of_the_lease(server: FakeApiServer, api:
 @pytest.mark.long
 @pytest.mark.parametrize("renewing", [True, False])
 async def test_standby_waits_for_the_holders_lease_duration(server: FakeApiServer, api: Any, renewing: bool) -> None:
-    """When another process holds the Lease with a leaseDurationSeconds of 30, a standby should take over only 30 s
-    after it last saw a renewal.
+    """When another process holds the Lease with a leaseDurationSeconds of 30, a standby should wait until it has seen
+    no renewal for a full 30 s, and then take over.
     """
     hold(server, seconds=30)
     start = now()
@@ -365,9 +365,11 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
 
 
 @pytest.mark.parametrize("steps", range(6))
-async def test_second_cancellation_does_not_release_a_kept_lease(server: FakeApiServer, api: Any, steps: int) -> None:
-    """When a leader calls `keep_lease()` and its task is then cancelled twice in quick succession, the Lease should not
-    be released. `keep_lease()` tells the elector to let the Lease expire instead.
+async def test_opting_out_of_lease_release_survives_a_double_cancellation(
+    server: FakeApiServer, api: Any, steps: int
+) -> None:
+    """When a leader has opted out of releasing its Lease on shutdown, the Lease should still name it as the holder
+    after its task is cancelled twice in quick succession.
     """
     async with candidates(api) as (one,):
         await asyncio.sleep(5)
@@ -784,8 +786,8 @@ def suspend(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
 async def test_suspension_past_the_deadline_ends_the_leadership(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
-    """When the leader's machine wakes from an hour of suspension, long after the renew deadline, `leadership.check()`
-    should raise NotLeaderError at once, and the leader's work should be cancelled.
+    """When the leader's machine wakes from an hour of suspension, long after the renew deadline, the process should
+    stop considering itself the leader at once and raise NotLeaderError.
     """
     fatal: list[str] = []
     async with candidates(api, on_fatal=fatal.append) as [leader]:
@@ -807,8 +809,8 @@ async def test_suspension_past_the_deadline_ends_the_leadership(
 async def test_leader_survives_a_short_suspension_unless_renewals_are_failing(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When the leader's machine is suspended for only 5 s, the leader should keep its leadership. If Lease renewals are
-    failing at the time, those 5 s should still count toward the renew deadline.
+    """When the leader's machine is suspended for 5 s, the leader should stay in charge, unless failed Lease renewals
+    and the suspension together exceed the renew deadline.
     """
     async with candidates(api) as [leader]:
         await asyncio.sleep(1)

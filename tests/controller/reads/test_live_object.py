@@ -194,9 +194,9 @@ async def test_invalid_argument_raises_without_a_request(server, resource, name,
         assert step.requests == ""
 
 
-async def test_edited_instance_keeps_unmodelled_fields_of_list_items(server):
-    """When a typed object from `Context.get(model=...)` is edited and passed to `patch_object`, its list items should
-    keep the stored fields that their class does not declare.
+async def test_patch_keeps_list_item_fields_that_the_typed_class_lacks(server):
+    """When a reconcile reads an object into a typed class that lacks `spec.parts[].colour`, and then patches the size
+    of one part, that part should keep its colour on the server.
     """
     parts = [{"name": "a", "size": 1, "colour": "red"}]
     server.create(WIDGETS, {"metadata": {"name": "w", "namespace": "shop"}, "spec": {"parts": parts}})

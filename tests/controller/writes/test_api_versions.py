@@ -82,8 +82,8 @@ async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
 
 
 async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
-    """When another field manager owns fields in two older API versions that use different field names, `Context.apply`
-    should take those fields over one version at a time, patching managedFields once for each.
+    """When `Context.apply` is asked to take over a previous operator's fields, and they have different names in
+    v1alpha1 and v1beta1, it should transfer their ownership with one managedFields patch per version.
     """
     create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
     for version in ("v1alpha1", "v1beta1"):
@@ -95,9 +95,9 @@ async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
     assert (managers(server), warnings(caplog)) == (["websites v1: size"], [])
 
 
-async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog):
-    """When `Context.apply` is told to replace an old field manager, but cannot remove one of its fields because the
-    server defaults it, the apply should leave that field to the old manager and warn once.
+async def test_field_that_cannot_be_removed_stays_with_its_previous_manager(server, caplog):
+    """When `Context.apply` is asked to clean up a previous field manager's fields, a field that survives because of a
+    server-side default should stay with that manager, and one warning should be logged.
     """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
@@ -110,9 +110,9 @@ async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog
     assert "keeps fields that 'old' has set in example.test/v1beta1" in text
 
 
-async def test_takeover_starts_with_the_api_version_of_the_operators_entry(server):
-    """When the operator last applied an object as v1beta1 and now takes over another field manager's v1beta1 and v1
-    fields, it should take the v1beta1 fields first. A managedFields entry can hold only one API version.
+async def test_field_takeover_starts_with_the_last_applied_api_version(server):
+    """When an operator takes over another field manager's v1beta1 and v1 fields, it should start with the version that
+    its own managedFields entry already uses, because those fields can be merged directly into that entry.
     """
     ours = entry("websites", "v1beta1", "count", operation="Apply")
     create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
@@ -121,7 +121,7 @@ async def test_takeover_starts_with_the_api_version_of_the_operators_entry(serve
     assert rewrites(server)[0] == ["old v1: x", "websites v1beta1: count number"]
 
 
-async def test_subresource_and_own_apply_entries_are_not_taken(server):
+async def test_field_takeover_skips_subresource_fields_and_fields_already_owned(server):
     """When `Context.apply` is asked to take over fields (`take_fields_of=`) but none are eligible, it should not patch
     managedFields. Fields written through a subresource such as /scale are not eligible, nor are those that the operator
     itself has applied.
@@ -145,9 +145,8 @@ async def test_subresource_and_own_apply_entries_are_not_taken(server):
     ],
 )
 async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, answer, is_given_back):
-    """When `Context.apply` takes over another field manager's fields and the apply is then rejected, it should patch
-    managedFields to hand them back. That patch should be retried after a 409 or a Retry-After, whereas a 403 should
-    cause a warning.
+    """When `Context.apply` edits managedFields to prepare for an apply that is then rejected, it should roll that edit
+    back. The rollback should be retried after a transient error, and abandoned with a warning after a 403.
     """
     create(server, {"size": 2, "old": 1}, entry("old", "v1", "size", "old"))
     rewrite = match(when=lambda one: b"managedFields" in one.body)
@@ -164,8 +163,8 @@ async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, an
 
 
 async def test_ownership_transfer_is_kept_if_only_the_apply_response_is_lost(server):
-    """When `Context.apply` takes over another field manager's fields and succeeds on the server, but the response is
-    lost, it should raise without rolling back the change of ownership.
+    """When an apply succeeds on the server but its response is lost, the operator should keep the fields that it took
+    from another field manager, instead of returning them as it does after a rejected apply.
     """
     create(server, {"old": 1}, entry("old", "v1", "old"))
     server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
@@ -175,9 +174,9 @@ async def test_ownership_transfer_is_kept_if_only_the_apply_response_is_lost(ser
     assert (managers(server), len(rewrites(server))) == (["websites v1: size"], 1)
 
 
-async def test_failed_ownership_transfer_is_not_rolled_back(server):
-    """When `Context.apply` tries to take over another field manager's fields by patching managedFields and gets a 500,
-    it should raise the error without attempting a rollback.
+async def test_failed_managed_fields_patch_is_not_followed_by_another(server):
+    """When `Context.apply` patches managedFields to take over another field manager's fields and gets a 500, it should
+    raise the error and send no further managedFields patch.
     """
     create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
@@ -231,8 +230,8 @@ async def test_entries_of_removed_versions_are_repaired_together(server, caplog)
 
 
 async def test_removed_version_is_repaired_despite_stale_discovery(server):
-    """When an apply fails because the server cannot convert a managedFields entry in v1alpha1, `Context.apply` should
-    rewrite that entry to v1, even if discovery still lists v1alpha1.
+    """When a v1 apply fails because a managedFields entry still refers to the removed version v1alpha1, `Context.apply`
+    should rewrite that entry to v1, even if stale discovery data still lists v1alpha1.
     """
     server.add_resource(evolve(POOLS, version="v1alpha1"))
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
@@ -243,9 +242,9 @@ async def test_removed_version_is_repaired_despite_stale_discovery(server):
 
 
 @pytest.mark.parametrize("situation", ["another version", "the applied version", "no object", "no 500"])
-async def test_unexplained_conversion_error_is_raised(server, situation):
-    """When an apply gets a version conversion error that is not caused by a managedFields entry of a removed API
-    version, `Context.apply` should raise the error and leave managedFields alone.
+async def test_conversion_error_unrelated_to_managed_fields_is_raised(server, situation):
+    """When an apply fails with an API version conversion error, `Context.apply` should raise the error instead of
+    editing managedFields, unless an outdated managedFields entry is the cause.
     """
     if situation != "no object":
         create(server, {"a": 1, "b": 1}, entry("old", "v1alpha1", "a"), entry("old", "v1", "b"))
@@ -258,9 +257,9 @@ async def test_unexplained_conversion_error_is_raised(server, situation):
 
 
 @pytest.mark.parametrize(("answer", "message"), [(FORBIDDEN, "allow `get` on pools"), (BROKEN, "broken$")])
-async def test_failed_read_for_a_repair_reports_its_cause(server, answer, message):
-    """When an apply fails because managedFields refers to a removed API version, and reading the object to fix that
-    also fails, `Context.apply` should report why the read failed, such as a missing `get` permission.
+async def test_apply_reports_why_it_could_not_repair_managed_fields(server, answer, message):
+    """When `Context.apply` tries to repair managedFields that refer to a removed API version, but cannot read the
+    object, its error should say why, for example that the `get` permission is missing.
     """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)

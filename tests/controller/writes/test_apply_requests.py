@@ -79,8 +79,8 @@ def recreate(server, **metadata):
     ],
 )
 async def test_repeated_apply_is_skipped_only_if_the_cache_shows_it_is_a_noop(server, cache, again, changed, restarted):
-    """When `Context.apply` repeats the same manifest for a cached ConfigMap, it should send no request. After an
-    operator restart, it should skip the request only if the cache includes both the data and managedFields.
+    """When `Context.apply` is called again with the same ConfigMap manifest, it should contact the API server only if
+    no informer's cache can prove that the apply would change nothing.
     """
     async with stepping(server, CACHES[cache]) as step:
         sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
@@ -99,8 +99,8 @@ async def test_repeated_apply_is_skipped_only_if_the_cache_shows_it_is_a_noop(se
     ],
 )
 async def test_repeated_get_or_create_needs_at_most_one_read(server, cache, in_the_same_reconcile, later, restarted):
-    """When `Context.get_or_create` is called again for a ConfigMap that it has already created, it should return the
-    ConfigMap with its data after at most one read from the API server.
+    """When `Context.get_or_create` is called twice for the same ConfigMap, the second call should return the complete
+    ConfigMap after at most one read from the API server.
     """
 
     async def twice(context):
@@ -153,8 +153,8 @@ async def test_stripped_managed_fields_are_fetched_only_if_needed(server, site, 
 
 
 async def test_apply_reads_the_live_object_first_if_the_manifest_sets_a_uid(server):
-    """When a manifest sets `metadata.uid`, `Context.apply` should read the live object before writing, instead of
-    trusting the cache to show whether the object belongs to another controller.
+    """When a manifest sets `metadata.uid`, `Context.apply` should read the live object before writing. The caller's uid
+    replaces the cached uid that would normally be sent as a precondition.
     """
     async with stepping(server, owning()) as step:
         uid = (await step(applying())).uid
@@ -272,8 +272,8 @@ async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
 
 
 async def test_proven_noop_needs_no_second_read(server):
-    """When only metadata is cached and a live read has shown that a repeated apply is a no-op, the next reconcile
-    should skip that apply without a read, as long as the object is unchanged.
+    """When `Context.apply` has fetched a ConfigMap and found that it already matches the manifest, applying that
+    manifest again should send no request, not even a read, while the ConfigMap is unchanged.
     """
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
@@ -309,9 +309,9 @@ async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer,
     assert step.requests == expected
 
 
-async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
-    """When an informer caches only a value computed from each object (`decode=`), a repeated `Context.apply` should
-    detect the no-op by reading the live object, and send no write.
+async def test_repeated_apply_checks_the_live_object_if_the_cache_is_transformed(server):
+    """When `Context.apply` repeats a manifest but cannot compare it with the cache, because the informer stores only
+    transformed values, it should compare with the live object and skip the write.
     """
 
     def setup(manager, _):
@@ -322,8 +322,8 @@ async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
 
 
 async def test_apply_is_resent_if_responses_lack_managed_fields(server):
-    """When the server's responses have no managedFields, which are needed to recognize a no-op, a repeated
-    `Context.apply` should be sent without first reading the object.
+    """When the API server's responses lack managedFields, `Context.apply` should simply resend a repeated manifest.
+    Fetching the object to check for a no-op would be pointless, because that check needs managedFields.
     """
     created = server.create(CONFIG_MAPS, THEIRS)
     created["metadata"].pop("managedFields", None)
@@ -347,9 +347,9 @@ async def test_apply_drops_its_precondition_after_five_conflicts(server):
         assert await step.sends(applying(CHANGED)) == "apply! 409, peek, " * 5 + "list, apply"
 
 
-async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
-    """When a ConfigMap is deleted while `Context.apply` is retrying after many conflicts, the apply should recreate it
-    with a create-only request, which cannot overwrite a ConfigMap that someone else creates first.
+async def test_object_deleted_between_retries_is_recreated_with_a_precondition(server):
+    """When a ConfigMap is deleted while `Context.apply` is retrying after many 409 Conflicts, the next attempt should
+    recreate the ConfigMap with a precondition that nobody else has recreated it first.
     """
     actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
     async with stepping(server, owning()) as step:
@@ -359,10 +359,9 @@ async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
         assert (await step.sends(applying(CHANGED))).endswith("apply 409, peek 404, apply!")
 
 
-async def test_contended_apply_in_a_finalizer_keeps_the_owner(server):
-    """When a finalizer's cleanup function applies a ConfigMap owned by the terminating object and gets repeated
-    conflicts, the ConfigMap should keep its owner reference. Server-side apply would remove the reference if a retry
-    omitted it.
+async def test_apply_retried_in_a_finalizer_keeps_the_owner_reference(server):
+    """When an object's finalizer applies a dependent ConfigMap and has to retry after many 409 Conflicts, the ConfigMap
+    should keep its owner reference, even though the owner is terminating.
     """
 
     async def finalize(_, context):
@@ -379,8 +378,8 @@ async def test_contended_apply_in_a_finalizer_keeps_the_owner(server):
 
 @pytest.mark.parametrize("exists", [True, False])
 async def test_unrelated_conflict_is_raised_after_one_read(server, exists):
-    """When `Context.apply` gets a 409 that is not caused by a stale resourceVersion, such as a ResourceQuota conflict,
-    it should read the target object once and then raise without retrying.
+    """When `Context.apply` gets a 409, rereads the object and finds that nothing has changed, it should raise the error
+    instead of retrying. Such a conflict has another cause, such as a ResourceQuota update.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -449,9 +448,11 @@ def invalid(field, message="Invalid value"):
         (True, {}, faults.status_answer(403, "Forbidden", "invalid", causes=[{"field": "data.x"}]), "apply! 403"),
     ],
 )
-async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server, exists, options, answer, expected):
-    """When the server rejects an apply, `Context.apply` should fetch the object to diagnose the error only if existing
-    fields could be to blame, as when an update gets a 422 that names a field.
+async def test_rejected_apply_fetches_the_object_only_to_explain_a_field_error(
+    server, exists, options, answer, expected
+):
+    """When the server rejects an apply with a 422 that names a field, `Context.apply` should fetch the existing object
+    to help explain the error. Other errors should cause no extra read.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -501,8 +502,8 @@ async def test_validation_error_names_the_field_manager_whose_field_caused_it(se
 
 
 async def test_taking_over_fields_without_becoming_the_owner_logs_no_warning(server, caplog):
-    """When `Context.apply` is asked to take over the fields of another client's ConfigMap without adding an owner
-    reference, it should log no warning.
+    """When `Context.apply` takes over fields of another client's ConfigMap but adds no owner reference, it should not
+    log its usual warning about becoming the owner of someone else's object.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
@@ -523,8 +524,8 @@ async def test_object_deleted_just_before_an_apply_is_recreated_without_a_warnin
 
 
 async def test_no_adoption_warning_if_a_user_has_just_added_the_owner_reference(server, site, caplog):
-    """When a user makes the reconciled object a ConfigMap's controller just before `Context.apply` would add the same
-    owner reference, the apply should not warn that it adopted the ConfigMap.
+    """When a user hands a ConfigMap to the operator by adding an owner reference just before the operator applies it,
+    `Context.apply` should not warn that it took over someone else's object.
     """
     server.create(CONFIG_MAPS, THEIRS)
     patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
@@ -546,8 +547,8 @@ async def test_adopt_false_rejects_an_object_that_a_user_recreated(server):
 
 
 async def test_handover_command_has_a_namespace_only_if_namespaced(server):
-    """When `apply(adopt=False)` rejects someone else's object, its error has a kubectl command that hands the object to
-    the operator. That command should include a namespace for a ConfigMap, but not for a Node.
+    """When `Context.apply` refuses to change an object that the operator did not create, its error should suggest a
+    kubectl command for transferring ownership, with a namespace for a ConfigMap but none for a Node.
     """
     server.add_resource(NODES)
     server.create(NODES, {"metadata": {"name": "n"}})
@@ -563,10 +564,9 @@ async def test_handover_command_has_a_namespace_only_if_namespaced(server):
 @pytest.mark.parametrize(
     ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
 )
-async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt, force):
-    """When `Context.apply` must not take over other clients' objects (`adopt=False`) and its target is not in the
-    cache, it should send `force=false`, in case the target exists after all. An update of the operator's own object
-    should use `force=true`.
+async def test_apply_that_must_spare_existing_objects_creates_without_force(server, exists, adopt, force):
+    """When `Context.apply` is told to leave other clients' objects alone (`adopt=False`), it should create a new object
+    with `force=false`, in case another client has just created one with that name.
     """
     async with stepping(server, owning()) as step:
         if exists:
@@ -577,8 +577,9 @@ async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
 async def test_new_object_is_annotated_unless_its_owner_reference_marks_it_as_ours(server, site, controller):
-    """When an operator restricts `Context.apply` to objects that it created, a new ConfigMap should be marked as the
-    operator's with an `applied-by` annotation, unless it has a controller reference to the reconciled object.
+    """When `Context.apply` creates a ConfigMap with `adopt=False` (change only the operator's own objects), the
+    ConfigMap should be recognizable as the operator's: by its controller reference, or otherwise by an `applied-by`
+    annotation.
     """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
@@ -608,9 +609,8 @@ async def test_copying_another_controllers_owner_reference_does_not_allow_an_app
 
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_reverted_apply_warning_suggests_the_shared_option_unless_it_is_set(server, caplog, options):
-    """When an applied field keeps being removed, the controller should warn once. Reconciles of different objects might
-    be overwriting each other, so the warning should suggest separate field managers (`shared=True`) unless they are
-    already in use.
+    """When a field that a controller applies keeps being removed, the controller should warn once. The warning should
+    suggest `shared=True`, the option for objects that several reconciles write to, unless it is already set.
     """
     server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
@@ -675,9 +675,9 @@ async def test_an_empty_apply_creates_its_object(server):
     assert len(server.objects(CONFIG_MAPS)) == 1
 
 
-async def test_shared_field_manager_includes_the_singleton_name(server):
-    """When the operator "websites" has a standalone reconcile loop (`Manager.singleton`) named "all", and that loop
-    applies fields to a shared ConfigMap, the field manager should be "websites/all".
+async def test_field_manager_name_includes_the_name_of_the_reconcile_loop(server):
+    """When a reconcile loop named "all" in the operator "websites" asks to apply a ConfigMap under a field manager of
+    its own, that field manager should be named "websites/all".
     """
 
     async def contribute(context):
@@ -725,8 +725,8 @@ async def test_unchanged_keyed_list_is_not_applied_after_a_restart(server):
 
 @pytest.mark.parametrize("other", [{"label_selector": "a=b"}, {"namespace": "other"}], ids=str)
 async def test_repeated_apply_is_skipped_if_a_second_informer_has_the_object(server, other):
-    """When two informers watch ConfigMaps and only the second one covers an applied ConfigMap, `Context.apply` should
-    compare a repeated manifest with the second informer's copy, and send no request.
+    """When the same ConfigMap is applied twice, `Context.apply` should see from the cache that the repeat is a no-op
+    and skip it, even if only one of two ConfigMap informers has the object.
     """
 
     def setup(manager, _):
@@ -752,8 +752,8 @@ async def test_apply_reads_the_reconciled_object_after_an_unknown_outcome(server
 
 
 async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(server):
-    """When the server has forbidden blockOwnerDeletion in one ConfigMap's owner reference, `Context.apply` should omit
-    the flag there, but keep it on another ConfigMap that already has it.
+    """When the operator gets a 403 for setting blockOwnerDeletion on an owner reference, `Context.apply` should carry
+    on without that flag, but not remove it from another object that already has it.
     """
     server.create(CONFIG_MAPS, config_map("theirs", namespace="shop"))
     rejection = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion")
@@ -769,9 +769,9 @@ async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(serv
         assert blocks(await step(applying(CHANGED)))
 
 
-async def test_withdrawing_fields_from_another_clients_object_is_allowed(server):
-    """When an operator restricts `Context.apply` to objects that it created, it should still be allowed to withdraw its
-    own fields from another client's ConfigMap by applying a name-only manifest.
+async def test_empty_apply_to_another_clients_object_is_allowed(server):
+    """When an operator applies an empty manifest to give up its fields in another client's ConfigMap, the apply should
+    succeed even with `adopt=False`, which normally forbids writing to other clients' objects.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:

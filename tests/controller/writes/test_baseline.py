@@ -39,9 +39,9 @@ def create_deployment(server, **spec: Any) -> None:
 
 @each_library
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "6"))))
-async def test_generated_reconciles_keep_the_other_clients_edits(server, library, seed):
-    """When a controller that uses typed classes and another client both make random edits to one object while the cache
-    lags, each field should keep the value from whoever changed it last.
+async def test_random_concurrent_edits_are_not_lost(server, library, seed):
+    """When a controller and another client make random edits to the same object while the controller's cache lags, each
+    field should keep the value from whoever changed it last.
     """
     flowing = holding_events(server)
     flowing.set()
@@ -71,8 +71,8 @@ async def test_earlier_write_does_not_hide_a_user_edit_from_optimistic_concurren
 
 
 async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(server):
-    """When an annotation is added during a reconcile's patch, as a mutating webhook would do, the reconcile's next
-    patch with optimistic concurrency should succeed instead of treating the annotation as a concurrent edit.
+    """When a reconcile sends two patches and a simulated mutating webhook adds an annotation to the first, the second
+    should succeed without a conflict, even though it uses optimistic concurrency.
     """
 
     async def act(_, context):
@@ -83,9 +83,9 @@ async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(serv
     assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 3
 
 
-async def test_whole_instance_is_accepted_after_own_status_writes(server):
-    """When a reconcile patches the status and then passes its whole model instance to `Context.patch`, the patch should
-    succeed, although the status write has outdated the instance's resourceVersion.
+async def test_own_status_write_does_not_make_a_later_patch_conflict(server):
+    """When a reconcile writes the status and then passes the typed object that it originally received to
+    `Context.patch`, the patch should succeed, although that object's resourceVersion is now out of date.
     """
 
     async def act(site, context):
@@ -123,8 +123,8 @@ async def test_patching_with_a_whole_stale_object_fails_with_a_conflict(server, 
 @pytest.mark.parametrize("cached", [True, False])
 @pytest.mark.parametrize("which", [0, 1])
 async def test_patch_from_either_of_two_stale_reads_writes_only_the_edited_field(server, cached, which):
-    """When a reconcile holds two stale, typed copies of a Deployment and sends the edited spec of either as a patch,
-    only the edited field should change. Another client's newer change should be kept.
+    """When a reconcile edits one field of a stale, typed Deployment and sends the whole spec as a patch, only that
+    field should change. This holds for either copy if the Deployment was read twice.
     """
     create_deployment(server, size=3)
 
@@ -159,8 +159,8 @@ async def test_status_patch_of_an_uncached_object_keeps_a_new_condition(server):
 
 
 async def test_reading_and_patching_a_typed_status_needs_no_list_permission(server):
-    """When a reconcile fetches a Deployment from outside its informer's namespace as a typed object and patches the
-    status, it should succeed without RBAC permission to list Deployments there.
+    """When a reconcile gets a Deployment in an unwatched namespace and patches its status with a typed object, neither
+    call should depend on listing Deployments there, because RBAC may not allow that.
     """
     create_deployment(server)
     edit(server, "d", DEPLOYMENTS, status=INITIAL)
@@ -187,9 +187,9 @@ async def test_writing_the_original_status_undoes_a_patch_still_in_flight(server
     assert (status["size"], status["weight"], len(status["conditions"])) == (1, 2, 1)
 
 
-async def test_scale_can_be_set_back(server):
-    """When a reconcile reads a typed Deployment with three replicas, scales it to zero through /scale, and then patches
-    it with the spec that it read, the Deployment should have three replicas again.
+async def test_writing_the_original_spec_undoes_a_scale_to_zero(server):
+    """When a reconcile reads a Deployment and then scales it to zero through /scale, patching the Deployment with the
+    spec read earlier should restore the original replica count.
     """
     create_deployment(server, replicas=3)
     model = make("attrs", spec=(make("attrs", replicas=(int, REQUIRED)), REQUIRED))
@@ -203,9 +203,9 @@ async def test_scale_can_be_set_back(server):
     assert server.objects(DEPLOYMENTS)[0]["spec"] == {"replicas": 3}
 
 
-async def test_writing_the_original_spec_undoes_a_patch_that_was_a_noop(server):
-    """When another client sets `spec.size` to 2 and a reconcile redundantly does the same, the reconcile should still
-    be able to restore the old size by patching with the spec that it originally read.
+async def test_original_spec_restores_a_field_that_two_clients_set_to_one_value(server):
+    """When a reconcile sets `spec.size` to 2 and then patches with the original spec, the original size should be
+    restored, even if another client had set the size to 2 first.
     """
 
     async def act(site, context):
@@ -219,8 +219,8 @@ async def test_writing_the_original_spec_undoes_a_patch_that_was_a_noop(server):
 
 
 async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_removed(server):
-    """When a reconcile and another client each remove a spec field, and the reconcile then patches with an earlier
-    typed copy of the spec, only the field that the reconcile removed should come back.
+    """When a reconcile patches with a spec that it read earlier, `Context.patch` should undo only the reconcile's own
+    changes. A field that the reconcile removed should return, but not one that another client removed.
     """
 
     async def act(_, context):
@@ -291,8 +291,8 @@ async def test_retried_reconcile_sends_the_same_patch(server, name):
 
 
 async def test_writing_the_original_spec_undoes_only_the_fields_of_a_failed_patch(server):
-    """When a patch of `spec.size` takes effect despite a 503, and the reconcile rolls back by sending the spec that it
-    originally read, `Context.patch` should restore the size without reverting other clients' changes.
+    """When a reconcile's patch takes effect despite a 503, patching again with the original spec should undo that
+    change and keep other clients' changes.
     """
 
     async def act(site, context):
@@ -309,10 +309,9 @@ async def test_writing_the_original_spec_undoes_only_the_fields_of_a_failed_patc
 
 
 @pytest.mark.parametrize("key", ["allowedCidrs", "allowedCIDRs", "allowed_cidrs", "allowed-cidrs"])
-async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
-    """When a patch contains a list of attrs instances, each item should keep the stored fields that its class does not
-    declare. To do so, `Context.patch` must find the stored list however its JSON key is spelled, such as `allowedCIDRs`
-    or `allowed_cidrs`.
+async def test_list_items_keep_undeclared_fields_however_the_list_key_is_spelled(server, key):
+    """When a list is patched with attrs objects, its items should keep the fields that the attrs class lacks, whether
+    the list is named `allowedCIDRs`, `allowed_cidrs` or a similar variant.
     """
     spec = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
 
@@ -325,9 +324,8 @@ async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
 
 
 async def test_patch_keeps_undeclared_fields_if_the_informer_uses_another_class(server):
-    """When a reconcile reads a Deployment into an attrs class and patches a container's image, the container should
-    keep the fields that the class does not declare. This holds even if the Deployment informer uses a different class
-    that has only metadata.
+    """When a reconcile patches a container's image using an attrs class that has no `args` field, the container should
+    keep its args, even if the informer decodes only the Deployment's metadata.
     """
     create_deployment(server, containers=[WEB])
     spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
@@ -394,9 +392,8 @@ async def test_get_or_create_returns_data_that_the_cache_strips(server):
 
 @pytest.mark.parametrize("options", [{"metadata_only": True}, {"decode": only_metadata}], ids=["metadata", "decode"])
 async def test_spec_missing_from_the_cache_causes_no_false_conflict(server, options):
-    """When a controller caches only metadata, and a reconcile writes the status and then patches the spec with
-    optimistic concurrency (`exact=True`), the patch should succeed. The spec in the status write's response must not be
-    mistaken for another client's edit.
+    """When a reconcile writes the status and then patches the spec with optimistic concurrency, the patch should
+    succeed without a conflict, even if the controller caches only metadata.
     """
     create(server, {"size": 1})
 
@@ -429,8 +426,8 @@ async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
 
 
 async def test_writing_the_original_spec_undoes_a_patch_that_timed_out(server):
-    """When a patch of `spec.size` times out on the client but still reaches the server, the reconcile should be able to
-    undo it by patching with the spec that it originally read.
+    """When a patch times out on the client but takes effect on the server, a second patch with the original spec should
+    restore the old value, instead of being skipped as a no-op.
     """
 
     async def act(site, context):

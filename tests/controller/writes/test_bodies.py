@@ -56,9 +56,9 @@ async def test_body_is_copied_at_the_time_of_the_call(server, call):
     assert [one.get("status", one)["data"]["a"] for one in found] == ["a", "b"]
 
 
-async def test_patch_with_client_serialized_values_is_sent_once(server):
-    """When a patch has values that are not plain JSON, such as a date, an integer key or a V1ObjectReference, they
-    should be converted and stored, and a repeat of the patch should be skipped as a no-op.
+async def test_patch_with_non_json_values_is_serialized_and_sent_only_once(server):
+    """When a patch contains Python values such as a date or a V1ObjectReference, `Context.patch` should serialize them
+    to JSON, and still recognize a repeat of that patch as a no-op.
     """
     given = {80: Text("a"), "day": date(2020, 1, 2), "of": V1ObjectReference(api_version="v1"), "file": "\udc80"}
 
@@ -74,9 +74,9 @@ async def test_patch_with_client_serialized_values_is_sent_once(server):
     assert found["spec"]["it"] == found["status"]["it"] == expected
 
 
-async def test_get_or_create_after_wrote_returns_the_complete_object(server):
-    """When a reconcile tells the controller that it wrote a ConfigMap (`Context.wrote`) but supplies only the metadata,
-    a later `Context.get_or_create` should return the full ConfigMap from the server, including its data.
+async def test_get_or_create_returns_the_full_object_if_only_metadata_is_known(server):
+    """When a reconcile tells the controller about a ConfigMap written with a separate client, but passes only its
+    metadata, a later `Context.get_or_create` should still return the full ConfigMap with its data.
     """
     made = server.create(CONFIG_MAPS, config_map(namespace="shop"))["metadata"]
     metadata = V1ObjectMeta(name="c", namespace="shop", uid=made["uid"], resource_version=made["resourceVersion"])
@@ -168,8 +168,8 @@ async def test_all_write_methods_encode_values_alike(server, call, caplog):
 
 @pytest.mark.parametrize(("call", "zone"), [("apply", "Z"), ("patch", "+00:00")])
 async def test_utc_suffix_of_each_write_method_is_stable(server, call, zone):
-    """When a UTC datetime is written, `apply` should end it with "Z" and `patch` with "+00:00". Changing either suffix
-    in a new release would alter pod templates and restart their pods.
+    """When a UTC datetime is serialized, `Context.apply` should use the suffix "Z" and `Context.patch` "+00:00". If a
+    library upgrade changed either format, workloads with a timestamp in their pod template would restart.
     """
     assert await write(server, call, datetime(2030, 1, 2, tzinfo=UTC)) == f"2030-01-02T00:00:00{zone}"
 

@@ -81,8 +81,8 @@ async def test_generated_name_is_truncated_to_63_characters(server):
 
 
 async def test_taken_name_raises_already_exists(server):
-    """When another client's object has the requested name, `Context.create` should raise AlreadyExists and not adopt
-    that object, even if an earlier create got a 500 and might have been stored.
+    """When `Context.create` fails with a 500 and another client then creates a ConfigMap of the same name, a retry
+    should raise AlreadyExists instead of mistaking that ConfigMap for its own.
     """
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
@@ -95,8 +95,8 @@ async def test_taken_name_raises_already_exists(server):
 
 
 async def test_apply_recognizes_an_object_the_operator_created_without_an_owner(server):
-    """When an operator restricts `Context.apply` to objects that it created, the apply should accept a ConfigMap made
-    by `Context.create`, even if no owner reference shows who created it.
+    """When `Context.create` has made a ConfigMap without an owner reference, `Context.apply` should still recognize the
+    ConfigMap as the operator's own, and update it even if told to leave other clients' objects alone.
     """
     async with stepping(server) as step:
         assert owners(await step(creating(config_map(), owned=False))) == []
@@ -158,8 +158,8 @@ async def test_forbidden_block_owner_deletion_is_omitted(server, caplog):
 
 
 async def test_objects_created_by_a_finalizer_last_until_it_finishes(server):
-    """When a finalizer's cleanup function creates dependents of an object in foreground deletion, those dependents
-    should be garbage collected only after the function returns.
+    """When an object is deleted with foreground propagation and its finalizer callback creates temporary ConfigMaps,
+    those ConfigMaps should survive until the callback returns, and then be garbage collected.
     """
     collector, during = Collector(server, WEBSITES, CONFIG_MAPS), []
 
@@ -226,7 +226,7 @@ async def test_deletion_after_every_create_logs_one_warning(server, caplog):
     assert "shop/c is deleted each time" in text
 
 
-async def test_hot_loop_of_different_bodies_logs_one_warning(server, caplog):
+async def test_endless_loop_of_creating_objects_logs_one_warning(server, caplog):
     """When every reconcile creates a ConfigMap with different data, and that ConfigMap triggers the next reconcile, the
     controller should log one warning about the loop.
     """
@@ -267,8 +267,8 @@ async def test_retry_returns_the_object_that_a_failed_create_stored(server, answ
 
 
 async def test_retry_of_a_failed_create_reuses_the_name(server):
-    """When `Context.create` with generateName gets a 500 and nothing was stored, repeating the call should create the
-    object under the name generated for the first attempt.
+    """When `Context.create` with `generateName` gets a 500, calling it again should send the same object name. The
+    library generates that name on the client, so that a retry cannot create a duplicate.
     """
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
@@ -289,8 +289,8 @@ async def test_retry_after_does_not_duplicate_a_stored_object(server):
 
 
 async def test_create_with_generate_name_makes_no_duplicate_after_a_rejected_retry(server):
-    """When `Context.create` with `generateName` gets a 500 although the object was created, retrying should not create
-    a duplicate, even if the server rejects the first retry.
+    """When `Context.create` with `generateName` gets a 500 although the object was created, the caller's retries should
+    create no duplicate, even if the first retry gets a 403.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     server.faults.add(CREATE, FORBIDDEN)
@@ -318,9 +318,8 @@ async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_
 
 
 async def test_lost_response_after_a_collision_creates_no_duplicate(server):
-    """When a create with `generateName` is stored despite a 500, a retry of `Context.create` should return the stored
-    object instead of creating a duplicate. This holds even if a name collision made the first call generate a second
-    name.
+    """When `Context.create` with `generateName` hits a name collision, then creates the object under another name but
+    gets a 500, calling it again should return that object instead of creating a duplicate.
     """
     server.faults.add(CREATE, faults.status_answer(409, "AlreadyExists", "exists"))
     server.faults.add(CREATE, stored_despite(server, BROKEN))
@@ -348,10 +347,9 @@ async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reaso
 
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])
-async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(server, case):
-    """When `Context.create` with `generateName` gets a 500 although the object was created, a deliberate second create
-    should still make another object. It counts as deliberate if its manifest differs or the first object is already
-    cached.
+async def test_new_create_after_a_500_is_not_mistaken_for_a_retry(server, case):
+    """When `Context.create` with `generateName` creates an object but gets a 500, the next call should create a second
+    object if it is clearly not a retry: the manifest differs, or the first object is already cached.
     """
     server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
     async with stepping(server, owning()) as step:

@@ -65,8 +65,8 @@ async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog
 
 async def test_struct_with_a_timedelta_is_rejected_unless_the_informer_uses_it(server):
     """When a patch contains a msgspec Struct with a timedelta, `Context.patch` should raise TypeError, because Go
-    cannot parse msgspec's duration format. The patch should be accepted if the informer itself reads objects with that
-    Struct.
+    cannot parse "PT2S". The exception is a Struct that the informer decodes into, because the resource then already
+    uses that format.
     """
     create(server, {"wait": "PT1S"})
     spec = make("msgspec", wait=(timedelta, REQUIRED))
@@ -81,8 +81,8 @@ async def test_struct_with_a_timedelta_is_rejected_unless_the_informer_uses_it(s
 
 @pytest.mark.parametrize("has_model", [True, False])
 async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(server, has_model):
-    """When a controller that reads objects into typed classes applies a msgspec Struct, a None field should count as
-    unset and be omitted. An untyped controller should keep msgspec's default behaviour and send null.
+    """When `Context.apply` is given a msgspec Struct with a None field, it should omit that field if the controller's
+    informer decodes objects into a user's class, and send null otherwise.
     """
     create(server, {})
     body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
@@ -94,9 +94,9 @@ async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(s
     assert last_body(server)["data"] == ({} if has_model else {"a": None})
 
 
-async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
-    """When a reconcile clears `finalizers` in a copy of its object's `Metadata` and sends that in a patch, the
-    finalizers should be removed. A pod template in the same patch should not gain `finalizers: []`.
+async def test_empty_finalizers_are_written_only_in_top_level_metadata(server):
+    """When a patch uses the typed `Metadata` class for both an object and its pod template, an empty `finalizers`
+    attribute should clear the object's finalizers, but be left out of the template.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -141,8 +141,8 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
 async def test_spec_none_removes_the_spec_only_if_set_on_the_reconciled_object(server, case):
-    """When a reconcile sets `spec=None` on its typed object or a copy and sends that as a patch, the spec should be
-    removed. In an unrelated instance of the class, `spec=None` should mean "leave unchanged".
+    """When a reconcile sets `spec=None` on the attrs object that it received and passes that to `Context.patch`, the
+    spec should be removed. In an object built from scratch, None should mean "leave unchanged".
     """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -158,10 +158,9 @@ async def test_spec_none_removes_the_spec_only_if_set_on_the_reconciled_object(s
     assert ("spec" not in await run(server, model, act)) == (case in {"given", "copy"})
 
 
-async def test_singleton_patch_with_a_new_instance_removes_nothing(server):
-    """When a singleton (a reconcile loop that is tied to no object) patches a custom resource with a new attrs instance
-    that sets only `max_replicas`, only `spec.maxReplicas` should change. The finalizers and the rest of the spec should
-    be kept.
+async def test_singleton_patch_changes_only_the_field_that_was_set(server):
+    """When a standalone reconcile loop (`Manager.singleton`) patches a custom resource with a typed object that sets
+    just one spec field, the resource should keep its other spec fields and its finalizers.
     """
     create(server, {"size": 1}, finalizers=["a.test/f"])
     server.create(WEBSITES, website("b", MaxReplicas=9))
@@ -217,8 +216,8 @@ async def test_key_spelling_is_not_learned_from_another_custom_object(server):
 
 
 async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
-    """When `Context.patch` converts Python attribute names to JSON keys, it should not log a spelling as a guess if the
-    name is a single word or the informer has already seen the key.
+    """When the JSON key for a Python attribute is certain, as for `size` or a key seen in another object,
+    `Context.patch` should not log its usual notice that it had to guess the key.
     """
     create(server, {})
     server.create(WEBSITES, website("b", minReplicas=1))
@@ -240,8 +239,8 @@ async def test_unset_attribute_is_omitted(server):
 
 
 async def test_mixed_owner_references_all_get_an_api_version(server):
-    """When a reconcile applies two owner references, one a dict and one copied from its own typed object, both should
-    be written with an apiVersion, although this library's `OwnerReference` class has no such attribute.
+    """When a manifest's ownerReferences mix a plain dict with a typed `OwnerReference` copied from the object being
+    reconciled, `Context.apply` should write both with their original apiVersion.
     """
     create(server, {}, ownerReferences=[OWNER])
     first = OWNER | {"name": "m", "uid": "2"}
@@ -265,7 +264,7 @@ async def test_array_like_struct_is_written_as_a_list(server):
 
 
 async def test_unknown_type_falls_back_to_the_client_serializer(server):
-    """When a patch has a value of a type that the library cannot encode, it should try the Kubernetes client's
+    """When `Context.patch` does not know how to serialize a value, it should try the Kubernetes client's
     `sanitize_for_serialization`, and raise TypeError if that does not convert the value either.
     """
     create(server, {})
@@ -282,9 +281,9 @@ async def test_unknown_type_falls_back_to_the_client_serializer(server):
         await once(server, lambda _, context: context.patch({"spec": {"a": unknown}}), setup)
 
 
-async def test_unset_default_overwrites_nothing_with_a_metadata_cache(server):
-    """When a ConfigMap's data is patched with a pydantic model, the default of an unset field should not overwrite the
-    stored value. This holds even with a metadata-only cache, which has no stored value to compare with.
+async def test_pydantic_defaults_do_not_overwrite_data_if_only_metadata_is_cached(server):
+    """When a ConfigMap is patched with a pydantic model, fields that the caller did not set should keep their values on
+    the server, even if the informer caches only metadata.
     """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}})
@@ -318,8 +317,8 @@ def watching(resource, model):
 
 
 async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
-    """When a pydantic status leaves a duration field at its default of one minute and the API server has "60s" there,
-    `Context.patch_status` should keep "60s" and not warn that the values differ.
+    """When `Context.patch_status` is given a pydantic model whose duration field defaults to one minute, it should
+    treat the server's "60s" as the same value, and neither rewrite it nor warn of a mismatch.
     """
     status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
     create(server, {})
@@ -355,9 +354,9 @@ async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
     assert server.get(WEBSITES, "b", namespace="shop")["status"] == {"phase": "Done"}
 
 
-async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
-    """When `Context.patch` is given an attrs spec in which only `size` has changed, it should write none of the class's
-    defaults. This holds even if the resource has two informers and only the second parses objects with that class.
+async def test_patch_adds_no_defaults_if_two_informers_use_different_classes(server):
+    """When two informers decode the same resource into different attrs classes, a patch built from the second
+    informer's class should write only the changed field, and none of that class's default values.
     """
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0), paused=(bool, False))
@@ -381,8 +380,8 @@ async def test_patch_can_mix_a_plain_dict_with_an_attrs_object(server):
 
 
 async def test_cleanup_of_an_invalid_object_writes_attributes_in_camel_case(server):
-    """When the cleanup of an invalid, terminating object applies a ConfigMap, a Python attribute `max_replicas` in its
-    data should be written as `maxReplicas`, even if an unrelated object spells it `MaxReplicas`.
+    """When a finalizer applies a ConfigMap whose data is an attrs object, `max_replicas` should be written as
+    `maxReplicas` as usual, even if the object being finalized fails the informer's validation.
     """
     create(server, {"wait": "x"}, finalizers=["a.test/f"])
     server.delete(WEBSITES, "a", namespace="shop")
@@ -402,8 +401,8 @@ async def test_cleanup_of_an_invalid_object_writes_attributes_in_camel_case(serv
 
 
 async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaults(server):
-    """When a reconcile applies an edited copy of a cached ConfigMap from another namespace, with `data` as an attrs
-    object, `Context.apply` should write the edit without adding the attrs class's default values.
+    """When a reconcile updates a ConfigMap outside its own namespace by applying an attrs object as the data,
+    `Context.apply` should write the changed value without adding the class's default values.
     """
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
@@ -415,8 +414,8 @@ async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaul
 
 
 async def test_second_patch_adds_no_default_while_the_cache_lags(server):
-    """When a reconcile patches a ConfigMap's data with an attrs object, the class's default values should not be
-    written, even if the cache has not yet seen the reconcile's previous patch.
+    """When a reconcile patches a ConfigMap twice with attrs objects, faster than the cache can update, both patches
+    should write only the field that the caller set, and none of the class's defaults.
     """
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})

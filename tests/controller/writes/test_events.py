@@ -57,7 +57,7 @@ async def test_expired_event_is_recreated_with_a_count_of_one(server):
     assert counts(server) == [2]
 
 
-async def test_event_that_expires_after_already_exists_is_still_written(server):
+async def test_event_is_recreated_if_it_expires_before_its_count_is_updated(server):
     """When creating an Event gets AlreadyExists but that Event has expired before its count can be incremented,
     `Context.event` should create it again.
     """
@@ -141,9 +141,9 @@ async def test_quarantine_event_is_renewed_every_half_hour(server):
     await asyncio.wait([reporting])
 
 
-async def test_quarantine_event_without_a_fix_states_only_the_problem(server):
-    """When an object is quarantined as invalid and no kubectl command can be suggested to fix it, its Event should
-    contain only the description of the problem.
+async def test_invalid_object_event_states_only_the_problem_if_no_fix_is_known(server):
+    """When the operator reports an invalid object in a Kubernetes Event and knows no kubectl command that would fix the
+    object, the Event's message should only describe the problem.
     """
     model = make("attrs", spec=(make("attrs", domian=(str, REQUIRED)), REQUIRED))
     entry = await quarantined(
@@ -152,9 +152,9 @@ async def test_quarantine_event_without_a_fix_states_only_the_problem(server):
     assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
 
 
-async def test_quarantine_event_omits_an_overlong_fix_command(server):
-    """When the kubectl command that would fix an invalid object is too long for the Event's message, the Event should
-    omit it, because a truncated command is unsafe to run.
+async def test_invalid_object_event_omits_a_fix_command_that_is_too_long(server):
+    """When the operator reports an invalid object in a Kubernetes Event, it should leave out a suggested kubectl
+    command that is too long for the message, because a truncated command is unsafe to run.
     """
     spec = {f"wait{n}": "x" for n in range(7)}
     server.create(WEBSITES, website("b" * 250, **spec))

@@ -60,8 +60,8 @@ async def publish(_, context):
 
 @pytest.mark.parametrize("cache", ["cached", "metadata only", "no managed fields"])
 async def test_changes_to_other_managers_fields_cause_no_write(server, caplog, cache):
-    """When another client keeps changing its own annotation on an applied ConfigMap, the controller should neither
-    apply again nor log a warning. A change to the applied data should still be corrected.
+    """When a controller manages a ConfigMap's data with server-side apply and another client keeps changing an
+    unrelated annotation, the controller should neither send another apply nor log a warning.
     """
     async with operating(server, publish, CACHES[cache]):
         for number in range(8):
@@ -158,7 +158,7 @@ FIGHTS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize(("write", "name", "undo", "text"), FIGHTS.values(), ids=FIGHTS)
-async def test_fight_backs_off_to_one_reconcile_a_minute(server, caplog, write, name, undo, text):
+async def test_controller_backs_off_if_its_writes_keep_being_reverted(server, caplog, write, name, undo, text):
     """When another client reverts every write that a controller makes, the controller should back off to one reconcile
     a minute and warn once.
     """

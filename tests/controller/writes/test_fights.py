@@ -17,8 +17,9 @@ def state(version, metadata=None, **content):
 
 
 def test_spec_revision_follows_the_generation_or_the_content():
-    """When an object has `metadata.generation`, `spec_revision` should return it. For an object without one, such as a
-    ConfigMap, the result should change with the data but not with the labels.
+    """When `spec_revision` is used to detect changes to an object's desired state, it should return
+    `metadata.generation`. For a ConfigMap, which has no generation, the result should change with the data but not the
+    labels.
     """
     assert spec_revision(state(1, {"generation": 7}, spec={})) == 7
     before = spec_revision(state(1, data={"a": "b"}))
@@ -26,9 +27,9 @@ def test_spec_revision_follows_the_generation_or_the_content():
     assert spec_revision(state(2, data={"a": "c"})) != before
 
 
-def test_metadata_cache_reports_content_changes_by_top_level_field():
-    """When `changed_fields` lists what a write changed and the old object is only a PartialObjectMetadata, it should
-    report a change to `data.a` as just `data`. A changed label should still get its full path.
+def test_changed_field_paths_are_less_precise_if_only_metadata_was_cached():
+    """When a write sets `data.a` but only the object's earlier metadata is known, `changed_fields` should report `data`
+    as a whole, because there are no old values to compare with.
     """
     before = state(1, {"labels": {"a": "old"}}, kind="PartialObjectMetadata")
     body = {"metadata": {"labels": {"a": "new"}}, "data": {"a": "b"}}

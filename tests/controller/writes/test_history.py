@@ -14,8 +14,8 @@ from tests.controller.writes.stepping import after_writes, stepping, warnings
 
 @pytest.mark.parametrize(("pause", "is_repeat"), [(FIGHT_SECONDS - 1, True), (FIGHT_SECONDS + 1, False)])
 async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
-    """When a later reconcile sends an identical write, `History.add` should report it as a repeat (a sign that another
-    client reverted it) only if less than a minute has passed.
+    """When two reconciles send the same write, the controller's record of recent writes (`History`) should flag the
+    second as a repeat only if they are less than a minute apart.
     """
     history = History("site")
     write_id = (CONFIG_MAPS, "shop/c", "manager")
@@ -26,8 +26,8 @@ async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
 
 
 async def test_occasionally_undoing_two_writes_in_a_row_logs_no_warning(server, caplog):
-    """When another client undoes two of a controller's applies in a row, but does so only every two minutes, the
-    controller should not warn that its writes keep being undone.
+    """When another client deletes a controller's ConfigMap only in short bursts, two minutes apart, the controller
+    should not warn that its writes keep being undone.
     """
     server.create(WEBSITES, website())
     async with stepping(server, owning()) as step:

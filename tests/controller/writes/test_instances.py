@@ -76,9 +76,9 @@ async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed)
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 @pytest.mark.parametrize("in_place", [True, False])
-async def test_emptied_fields_of_a_read_instance_are_removed(server, library, in_place):
-    """When a reconcile sets `finalizers=()` and `spec=None` on the model instance that it received, or on a copy,
-    `Context.patch` should remove both from the stored object.
+async def test_fields_cleared_on_a_typed_object_are_removed_by_a_patch(server, library, in_place):
+    """When a reconcile sets `finalizers=()` and `spec=None` on the typed object that it received, or on a copy, passing
+    the result to `Context.patch` should remove both fields on the server.
     """
     create(server, {"size": 1}, **KEPT)
 
@@ -128,9 +128,9 @@ async def test_first_status_is_written_with_its_defaults(server, library):
 
 
 @each_library
-async def test_patch_of_a_read_spec_keeps_a_concurrent_edit(server, library):
-    """When a reconcile changes `image` in the typed spec that it received while another client changes `size`, passing
-    that whole spec to `Context.patch` should keep the other client's size.
+async def test_patching_with_a_whole_typed_spec_keeps_a_concurrent_edit(server, library):
+    """When a reconcile changes only `image` in a typed spec and passes the whole spec to `Context.patch`, another
+    client's concurrent change to `size` should be kept.
     """
     create(server, {"size": 1, "image": "old"})
     spec = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None), paused=(bool, False))
@@ -254,9 +254,8 @@ async def test_patch_object_keeps_container_fields_that_the_users_class_lacks(se
 
 
 async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
-    """When an attrs converter reorders a spec's containers during parsing and the spec is then written back, each
-    container should keep its own stored fields. This includes fields such as `args`, which the Python class does not
-    declare.
+    """When a user's attrs class sorts a spec's containers and does not declare their `args`, patching with that spec
+    should still leave each container with its own args.
     """
     create(server, {"containers": [WEB, PROXY]})
     container = make("attrs", image=(str, REQUIRED))
@@ -272,8 +271,8 @@ async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
 
 
 async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplog):
-    """When a reconcile renames a container through a Python class that has no `args` attribute, `Context.patch` should
-    treat it as a new container, and warn that the stored `args` are lost.
+    """When containers are decoded into a class that lacks `args` and a reconcile renames one, `Context.patch` should
+    warn that its args are lost. Containers are matched by name, so a renamed one counts as new.
     """
     create(server, {"containers": [WEB]})
 
@@ -288,9 +287,9 @@ async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplo
 
 
 @each_library
-async def test_patch_warns_if_replacing_a_list_drops_fields_that_a_class_lacks(server, library, caplog):
-    """When a controller reads untyped objects but patches a container list using a Python class without an `args`
-    field, `Context.patch` should replace the list and warn that the stored `args` are lost.
+async def test_patch_warns_if_replacing_a_list_loses_fields(server, library, caplog):
+    """When `Context.patch` replaces a list of containers with instances of a class that has no `args` field, it should
+    warn that the existing container's args are lost.
     """
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
@@ -360,7 +359,7 @@ async def test_key_spelling_of_another_object_is_not_copied(server, had, stored,
     assert [guess in text for text in warnings(caplog)] == [True] * is_guess
 
 
-async def test_key_that_no_object_has_is_logged_as_a_guess(server, caplog):
+async def test_patch_logs_when_it_has_to_guess_a_json_key(server, caplog):
     """When `Context.patch` writes a dataclass attribute `pg_hba` and no existing object shows how its JSON key is
     spelled, it should log that `pgHba` is a guess.
     """

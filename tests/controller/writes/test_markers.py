@@ -69,9 +69,9 @@ VERBS = {
 
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
-async def test_label_or_annotation_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
-    """When a user repeatedly requests work by setting a label or annotation that the controller then clears, requests
-    more than three seconds apart should each be handled at once, without a warning.
+async def test_label_or_annotation_set_again_seconds_later_causes_no_backoff(server, caplog, verb, field):
+    """When a user sets a `refresh` label or annotation every few seconds and the controller clears it each time, the
+    controller should respond at once, instead of backing off as if its writes were being reverted.
     """
 
     async def reconcile(site, context):
@@ -103,8 +103,8 @@ async def test_annotation_restored_within_three_seconds_causes_a_backoff(server,
 
 
 async def test_reverted_writes_are_detected_despite_slow_reconciles(server, caplog):
-    """When each reconcile removes an annotation and another client immediately restores it, the controller should log a
-    warning about the repeated write, even if each reconcile takes 5 s.
+    """When a controller keeps removing an annotation and another client immediately restores it, the controller should
+    warn about the loop, even if slow reconciles space the writes out so that they look unrelated.
     """
     after_writes(server, lambda: edit(server), name="a")
     edit(server)
@@ -120,8 +120,8 @@ async def test_reverted_writes_are_detected_despite_slow_reconciles(server, capl
 
 
 async def test_setting_an_annotation_again_does_not_prolong_a_backoff(server):
-    """When a controller backs off because another client restored an annotation that it had just removed, the backoff
-    should end on time, even if a user keeps setting that annotation meanwhile.
+    """When a controller postpones its next reconcile to avoid fighting another client over an annotation, setting that
+    annotation again in the meantime should not postpone the reconcile any further.
     """
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
@@ -130,8 +130,8 @@ async def test_setting_an_annotation_again_does_not_prolong_a_backoff(server):
 
 
 async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog):
-    """When a controller keeps removing an annotation and another client keeps restoring it immediately, the controller
-    should stay in backoff, even if that client occasionally takes a few seconds.
+    """When a controller has backed off because another client keeps reverting its writes immediately, an occasional
+    revert that takes a few seconds should not reset that backoff.
     """
     delays = itertools.cycle([0.1] * 5 + [4])
     after_writes(server, lambda: asyncio.get_running_loop().call_later(next(delays), edit, server), name="a")
@@ -161,10 +161,9 @@ async def test_reconcile_that_toggles_an_annotation_backs_off(server, caplog, se
     assert "keeps repeating a write" in text
 
 
-async def test_stop_after_a_write_releases_the_informer(server):
-    """When a `Manager` stops just after a reconcile has removed an annotation, Python should be able to garbage collect
-    the controller's informer. Such a write starts a timer that checks for a revert, and that timer must not keep the
-    informer alive.
+async def test_stopping_just_after_a_write_does_not_leak_the_informer(server):
+    """When a controller manager stops just after a reconcile has patched an object, no leftover timer should keep
+    Python from garbage collecting the controller's informer.
     """
     edit(server)
     async with operating(server, clear) as (manager, controller):
@@ -176,9 +175,9 @@ async def test_stop_after_a_write_releases_the_informer(server):
     assert (is_waiting(server), informer()) == (False, None)
 
 
-async def test_same_status_writes_for_each_refresh_request_cause_no_backoff(server, caplog):
-    """When a user sets a `refresh` annotation every 10 s and each reconcile writes the phases Refreshing and Done, the
-    controller should neither back off nor warn of repeated writes.
+async def test_repeated_refresh_requests_are_not_mistaken_for_a_write_loop(server, caplog):
+    """When a user sets a `refresh` annotation every 10 s and each request leads to the same status writes, the
+    controller should not mistake those writes for an endless loop and back off.
     """
 
     async def reconcile(site, context):
@@ -194,8 +193,8 @@ async def test_same_status_writes_for_each_refresh_request_cause_no_backoff(serv
 
 
 async def test_annotation_edit_after_a_restart_is_reconciled_without_backoff(server):
-    """When an operator restarts and a user then changes an annotation that the operator had applied, the operator
-    should reapply its own value at once, without backing off.
+    """When a user edits an annotation that an operator applied before it restarted, the operator should restore its
+    value at once, instead of mistaking the user for a competing controller and backing off.
     """
 
     async def reconcile(_, context):
@@ -217,11 +216,11 @@ OTHER_FIGHTS = {
 
 @pytest.mark.parametrize("requests", [False, True], ids=["alone", "between requests"])
 @pytest.mark.parametrize(("resource", "name", "template"), OTHER_FIGHTS.values(), ids=OTHER_FIGHTS)
-async def test_slow_reverts_of_spec_finalizers_or_other_objects_log_a_warning(
+async def test_patch_that_is_reverted_every_20_seconds_causes_a_warning(
     server, caplog, resource, name, template, requests
 ):
-    """When a controller patches its object's spec, its finalizers or a different object, and another client undoes the
-    patch every 20 seconds, the controller should warn that it keeps repeating a write.
+    """When a controller patches a spec, a list of finalizers or a related ConfigMap, and another client reverts the
+    patch every 20 seconds, the controller should warn once about the repeated write.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     ours, theirs = (json.loads(json.dumps(template).replace("?", value)) for value in ("ours", "theirs"))

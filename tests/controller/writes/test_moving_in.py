@@ -83,9 +83,9 @@ def is_take(request):
 
 
 @every_cache
-async def test_taken_fields_missing_from_the_body_are_removed_once(server, site, setup, caplog):
-    """When `apply(take_fields_of=["old"])` takes over from field manager "old", it should remove that manager's fields
-    that the body omits, but keep finalizers and other managers' fields. A repeat should not patch managedFields again.
+async def test_takeover_removes_old_fields_that_the_manifest_omits(server, site, setup, caplog):
+    """When `Context.apply` is asked to take over a previous operator's fields, it should remove those that the new
+    manifest omits. Finalizers and other clients' fields should be kept.
     """
     await made_by_old(server, ownerReferences=[reference(site, controller=True)], finalizers=[OLD], labels={"a": "b"})
     edit(server, note="1")
@@ -101,9 +101,9 @@ async def test_taken_fields_missing_from_the_body_are_removed_once(server, site,
 @pytest.mark.parametrize(
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
 )
-async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, controlled, options):
-    """When `Context.apply` is asked to take over fields in another controller's ConfigMap, it should raise ValueError
-    and change nothing. With `adopt=False`, it should likewise reject a ConfigMap that another client created.
+async def test_fields_are_not_taken_over_in_someone_elses_object(server, site, setup, controlled, options):
+    """When `Context.apply` is asked to take over fields in a ConfigMap that belongs to someone else, such as another
+    controller, it should raise ValueError and change nothing.
     """
     other = reference(site, name="b", uid="other", controller=True)
     before = await made_by_old(server, ownerReferences=[other] * controlled)
@@ -113,8 +113,8 @@ async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, con
 
 
 async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
-    """When `Context.apply` would take over an existing ConfigMap and its fields for an owner that has just been
-    deleted, it should raise an `ApiError` saying that the owner is gone, and change nothing.
+    """When a custom resource is deleted just before its reconcile takes over an existing ConfigMap, `Context.apply`
+    should raise `ApiError` and leave the ConfigMap unchanged, including its managedFields.
     """
     before = await made_by_old(server)
 
@@ -158,10 +158,9 @@ async def test_field_of_a_replaced_manager_is_removed_despite_a_failed_apply(ser
     assert stored(server)["data"] == {"a": "b"}
 
 
-async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
-    """When `Context.apply` keeps removing a field and another field manager keeps setting it again, the controller
-    should back off and warn once. The apply uses `take_fields_of=`, which takes over that manager's fields and removes
-    those that the manifest omits.
+async def test_fight_over_a_removed_field_backs_off_and_warns_once(server, caplog):
+    """When a controller keeps removing another field manager's field from a ConfigMap, and that manager keeps setting
+    it again, the controller should back off and warn once.
     """
     async with operating(server, taking("test"), owning()):
         for _ in range(300):
@@ -180,7 +179,7 @@ async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
         ({"take_fields_of": ["old"], "shared": True}, ValueError),
     ],
 )
-async def test_invalid_take_fields_of_raises_before_any_write(server, options, error):
+async def test_apply_rejects_an_invalid_list_of_field_managers_before_writing(server, options, error):
     """When `Context.apply` gets an invalid `take_fields_of` argument, such as a string instead of a list of field
     manager names, it should raise an error naming that argument and write nothing.
     """
@@ -193,10 +192,9 @@ def finalizers(server):
     return {one["metadata"]["name"]: one["metadata"].get("finalizers") for one in server.objects(WEBSITES)}
 
 
-async def test_former_finalizers_are_replaced_or_finalized(server):
-    """When a finalizer has been renamed and `formerly=` lists its old names, the controller should replace those names
-    with the new one, in one write per object. For an object that is already terminating, it should instead run the
-    cleanup function and remove the finalizer.
+async def test_renamed_finalizer_is_still_recognized_under_its_old_names(server):
+    """When a controller has renamed its finalizer and declares the old names, it should switch existing objects to the
+    new name. Objects already terminating under an old name should still be cleaned up.
     """
     cases = {
         "living": ([OLD, OTHER, "legacy"], {}),
@@ -284,8 +282,8 @@ def stamp_each_write(server, resource, name):
 @whatever_is_kept
 @pytest.mark.parametrize("options", [{"adopt": False}, {"owned": False}, {"shared": True}], ids=str)
 async def test_apply_converges_despite_an_annotation_after_each_write(server, caplog, setup, options):
-    """When another client annotates a ConfigMap after every write and so triggers another reconcile, `Context.apply`
-    should not loop. It should write again only if the applied data is changed.
+    """When every reconcile applies the same ConfigMap and another client annotates it after each write, `Context.apply`
+    should not write again just because the annotation changed.
     """
     stamp_each_write(server, CONFIG_MAPS, "c")
     async with operating(server, taking(**options), setup) as (_, controller):
@@ -302,8 +300,8 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
 
 
 async def test_patch_converges_despite_an_annotation_after_each_write(server):
-    """When every reconcile patches the spec to a fixed value and another client annotates the object after each write,
-    `Context.patch` should write once instead of looping, even if only metadata is cached.
+    """When another client annotates an object after each write and so triggers a new reconcile, `Context.patch` should
+    not resend a spec patch that has already taken effect.
     """
     stamp_each_write(server, WEBSITES, "a")
 
@@ -355,9 +353,9 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
 
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
-async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup, options):
-    """When a user overwrites the data of an operator's ConfigMap and the operator restarts, the operator should
-    recognize the ConfigMap as its own and restore the data, even without an owner reference.
+async def test_restarted_operator_restores_a_config_map_without_owner_references(server, setup, options):
+    """When an operator creates a ConfigMap without an owner reference and a user overwrites its data, the operator
+    should restore the data, even after a restart.
     """
     for _ in range(3):
         await once(server, taking(adopt=False, **options), setup)
@@ -389,8 +387,8 @@ async def test_own_object_is_restored_after_its_data_and_annotations_are_overwri
     ids=str,
 )
 async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
-    """When an operator may modify only objects that it created (`adopt=False`), it should mark a new ConfigMap with an
-    `applied-by` annotation, unless it can already recognize the ConfigMap by an owner reference, label or annotation.
+    """When an operator may modify only objects that it created, it should put an `applied-by` annotation on a new
+    ConfigMap only if no other metadata, such as an owner reference, would identify the creator.
     """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked
@@ -434,9 +432,9 @@ async def test_rejected_apply_restores_field_ownership(server, status, applied_b
     assert stored(server)["data"] == {"a": "b", "dropped": "1"}
 
 
-async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog):
-    """When the API server becomes unavailable just after `Context.apply` has taken over another field manager's fields,
-    the call should fail and warn that the operator still owns those fields.
+async def test_outage_in_the_middle_of_a_field_takeover_logs_a_warning(server, caplog):
+    """When `Context.apply` takes over another field manager's fields and the API server then goes down, the call should
+    fail and warn that the takeover was not rolled back. A later apply could delete those fields.
     """
     await made_by_old(server)
 
@@ -451,8 +449,8 @@ async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog)
 
 
 async def test_apply_is_a_single_request_if_no_fields_are_to_be_taken_over(server):
-    """When `Context.apply` is given `take_fields_of=None` instead of a list of field managers to take over from, it
-    should send one ordinary apply and no other request.
+    """When the optional argument `take_fields_of` is None, `Context.apply` should send one ordinary server-side apply
+    and no other request.
     """
     async with stepping(server) as step:
         assert (
@@ -460,9 +458,9 @@ async def test_apply_is_a_single_request_if_no_fields_are_to_be_taken_over(serve
         )
 
 
-async def test_deletion_during_a_migration_does_not_hide_the_apply_error(server):
-    """When an apply gets a 500 after taking over another field manager's fields, it should raise that 500, even if it
-    cannot give the fields back because the object has been deleted.
+async def test_failed_rollback_of_managed_fields_does_not_hide_the_apply_error(server):
+    """When `Context.apply` edits an object's managedFields and the apply request itself then gets a 500, the caller
+    should see that 500, even if the edit cannot be rolled back because the object was deleted.
     """
     await made_by_old(server)
 

@@ -36,8 +36,8 @@ def site(server):
 
 
 async def test_new_write_operation_inherits_the_check_for_deleted_owners(server, site):
-    """When a contributor adds a write operation as a minimal `Verb` subclass, that operation should automatically
-    reject a patch whose only owner reference points to a deleted object.
+    """When a patch names a nonexistent object as a ConfigMap's only owner, the write should raise `ApiError`. This test
+    defines its own minimal write operation to show that new operations inherit the check.
     """
     patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}}
     with pytest.raises(ApiError, match="its owner Website gone"):
@@ -46,8 +46,8 @@ async def test_new_write_operation_inherits_the_check_for_deleted_owners(server,
 
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
 async def test_new_write_operation_inherits_warnings_about_reverts_and_hot_loops(server, caplog, problem):
-    """When a contributor adds a new kind of write to the library, the controller should warn if that write keeps being
-    reverted or keeps triggering reconciles, without any extra code from the contributor.
+    """When a patch keeps being reverted or keeps triggering new reconciles, the controller should warn once. This test
+    defines its own minimal write operation to show that new operations inherit these warnings.
     """
     numbers = count()
     if problem == "fight":

@@ -146,9 +146,9 @@ async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
 
 
 @pytest.mark.parametrize("cached", [True, False])
-async def test_patch_object_skips_cached_noops_and_never_creates(server, cached):
-    """When `Context.patch_object` is called twice with the same Deployment patch, it should skip the second request if
-    an informer caches Deployments, and send both otherwise. Patching a missing Deployment should raise a 404 error.
+async def test_repeated_patch_is_skipped_only_if_the_object_is_cached(server, cached):
+    """When `Context.patch_object` is called twice with the same Deployment patch, it should skip the second request
+    only if an informer caches Deployments.
     """
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
@@ -244,7 +244,9 @@ async def test_reading_one_cluster_and_writing_to_another_is_logged(server, capl
 
 
 async def test_string_data_patch_corrects_drift_every_time(server):
-    """When a person changes a key of a Secret again and again, a patch of its stringData should put it back each time."""
+    """When every reconcile sets a Secret value by patching `stringData` and a user keeps overwriting that value, the
+    controller should restore its own value each time.
+    """
     server.add_resource(SECRETS)
     server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})
     server.create(WEBSITES, website())
@@ -262,9 +264,9 @@ async def test_string_data_patch_corrects_drift_every_time(server):
 
 
 @pytest.mark.parametrize(("theirs", "same"), [({}, False), ({"f:podSelector": {"f:matchLabels": {}}}, True)])
-def test_new_keys_in_an_applied_empty_map_are_drift_unless_others_own_them(theirs, same):
-    """When an operator has applied `podSelector: {}` and the selector later gains labels, the drift check
-    `is_unchanged` should return False. If another field manager owns those labels, the check should return True.
+def test_labels_added_to_an_empty_selector_can_count_as_drift(theirs, same):
+    """When an operator has applied `podSelector: {}` and labels later appear in the selector, the library should treat
+    them as drift, unless managedFields attributes them to another field manager.
     """
 
     def policy_with(selector, others):

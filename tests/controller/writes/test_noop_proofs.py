@@ -57,8 +57,8 @@ def test_removal_of_an_applied_zero_counts_as_drift():
 
 
 def test_missing_owned_map_counts_as_changed():
-    """When an operator applied `data.a` and the whole `data` map has since disappeared, comparing the operator's fields
-    with their earlier values should report a change instead of raising an exception.
+    """When an operator has applied `data.a` and the object's whole `data` map later disappears, the library's drift
+    detection should report a change instead of crashing.
     """
     ours = entry("ours", {"f:data": {"f:a": {}}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, data={"a": "b"}), "ours"))
@@ -66,8 +66,8 @@ def test_missing_owned_map_counts_as_changed():
 
 
 def test_empty_key_of_another_manager_is_ignored():
-    """When two field managers share a map and one edits its own entry, whose key is the empty string, `is_unchanged`
-    should report that the other manager's fields still have their earlier values.
+    """When another field manager edits its own map entry whose key is the empty string, the library should not mistake
+    that for drift in the operator's entries of the same map.
     """
     entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
     before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")

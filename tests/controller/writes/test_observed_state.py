@@ -23,9 +23,9 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
-async def test_incomplete_response_from_another_client_does_not_skip_a_patch(server):
-    """When a reconcile writes with its own API client and reports the response to the library, `Context.patch` should
-    not rely on that response to skip a patch as a no-op. The response may omit fields.
+async def test_incomplete_object_from_the_caller_does_not_cause_a_skipped_patch(server):
+    """When a reconcile calls the API directly and records the result with `Context.wrote`, a later patch should be sent
+    even if that result makes it look like a no-op. The result may be missing fields.
     """
 
     async def act(context):
@@ -38,9 +38,8 @@ async def test_incomplete_response_from_another_client_does_not_skip_a_patch(ser
 
 
 async def test_out_of_order_responses_do_not_cause_a_skipped_write(server):
-    """When a reconcile sets a field to "1" and then "2" through a separate API client, a patch back to "1" should not
-    be skipped as a no-op. This holds even if the reconcile reports those writes to the library (`Context.wrote`) newest
-    first.
+    """When a field is set to "1" and then "2", but the library learns of those writes in reverse order, a patch back to
+    "1" should not be skipped as a no-op.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -89,9 +88,9 @@ async def test_noop_patch_is_skipped_after_a_400_but_sent_after_a_500(server, st
 
 
 @pytest.mark.usefixtures("child")
-async def test_read_after_an_unknown_outcome_can_prove_a_noop(server):
-    """When a patch gets a 500 and so may have been stored, a later patch should still be skipped if a fresh read shows
-    that it would change nothing.
+async def test_noop_patch_after_a_500_is_skipped_once_the_object_is_reread(server):
+    """When a patch gets a 500, which leaves the object's state uncertain, `Context.patch_object` should skip a second,
+    different patch if rereading the object shows that patch to be a no-op.
     """
     server.faults.add(match("patch", CONFIG_MAPS), BROKEN)
     async with stepping(server, owning()) as step:
@@ -100,8 +99,8 @@ async def test_read_after_an_unknown_outcome_can_prove_a_noop(server):
 
 @pytest.mark.usefixtures("child")
 async def test_writes_are_forgotten_once_the_cache_sees_them(server):
-    """When a patch or a deletion has reached the cache, it should be dropped from `writer.unseen`, the record of writes
-    that the cache has yet to see.
+    """When a controller patches or deletes an object and its informer receives the resulting watch event, the
+    controller should stop tracking that write as pending.
     """
 
     # With a finalizer, the response to the deletion is the object, which has a resourceVersion.

@@ -39,8 +39,8 @@ def watching_secrets(manager, _):
     [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
 )
 async def test_cached_owner_is_trusted_only_for_a_new_object(server, parent, is_watched, exists, expected):
-    """When `Context.apply` checks that a ConfigMap's new owner exists, it should trust the cache only if it is creating
-    the ConfigMap. A stale answer could get an existing ConfigMap garbage collected.
+    """When `Context.apply` adds an owner reference to an existing ConfigMap, it should first ask the API server whether
+    the owner exists. For a new ConfigMap, finding the owner in the cache is enough.
     """
     if exists:
         server.create(CONFIG_MAPS, config_map(namespace="shop"))
@@ -91,8 +91,8 @@ async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, r
 
 @pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
 async def test_apply_fails_if_confirming_a_cached_owner_is_forbidden(server, site, parent, owner):
-    """When `Context.apply` gets a 403 while confirming that an existing ConfigMap's new owner still exists, it should
-    raise instead of trusting an informer's possibly stale copy of that owner.
+    """When `Context.apply` is about to add an owner to a ConfigMap but gets a 403 reading that owner, it should raise
+    instead of trusting the cached owner, which may have been deleted.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     resource = SECRETS if owner == "a watched one" else WEBSITES
@@ -125,8 +125,8 @@ async def test_owner_is_found_in_the_cache_of_another_api_version(server):
 
 
 async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
-    """When a patch adds or repeats an owner reference and RBAC forbids checking that the owner exists, `patch_object`
-    should write the reference as given.
+    """When a patch sets an owner reference and RBAC forbids reading the owner, `Context.patch_object` should assume
+    that the owner exists and write the reference.
     """
     server.forbid(SECRETS)
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
@@ -144,8 +144,8 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
 async def test_failure_to_set_an_owner_reference_does_not_block_finalizer_removal(server, parent, caplog, meanwhile):
-    """When a controller's cleanup code creates a ConfigMap during a foreground deletion, and setting the ConfigMap's
-    owner reference then fails, for example with a 403, the controller should still remove its finalizer.
+    """When a controller creates a ConfigMap while finalizing a custom resource, and a follow-up request to add the
+    ConfigMap's owner reference fails, the custom resource's finalizer should still be removed.
     """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []
@@ -199,10 +199,9 @@ async def test_finalizer_patches_an_invalid_object_without_reading_it(server, pa
 
 
 @pytest.mark.parametrize("is_collected", [True, False])
-async def test_apply_rejects_a_new_controller_unless_the_old_object_is_gone(server, parent, is_collected):
-    """When an uncached ConfigMap was applied with one controller owner reference and is applied again with another,
-    `Context.apply` should raise ValueError instead of taking it from its controller. If the ConfigMap was deleted in
-    between, the apply should succeed.
+async def test_apply_does_not_replace_an_existing_controller_reference(server, parent, is_collected):
+    """When two successive applies of a ConfigMap name different owners with `controller: true`, the second apply should
+    raise ValueError, unless the ConfigMap was deleted in between.
     """
     async with stepping(server) as step:
         await step(owned_by(parent | {"controller": True}))

@@ -80,9 +80,9 @@ async def test_dependent_orphaned_during_a_reconcile_survives(server, site, coll
 
 
 @pytest.mark.parametrize("cascade", CASCADES)
-async def test_adoption_fails_if_the_owner_is_deleted_during_a_retry_after(server, collector, cascade):
-    """When `apply(adopt=True)` is waiting out a 429 and the intended owner is deleted meanwhile, it should raise 409
-    and leave the ConfigMap that it was adopting unchanged.
+async def test_owner_deleted_while_waiting_to_retry_is_not_added(server, collector, cascade):
+    """When a request to add an owner to a ConfigMap gets a 429, and that owner is deleted before the retry,
+    `Context.apply` should fail and leave the ConfigMap unchanged.
     """
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop"))
     busy = faults.status_answer(429, "TooManyRequests", "busy", retry_after=2)
@@ -138,9 +138,8 @@ async def test_dangling_owner_references_are_rejected_or_dropped(server, collect
 
 
 async def test_owner_reference_across_namespaces_is_never_sent(server, site, caplog):
-    """When a reconcile names its own namespaced object as the owner of a ConfigMap in another namespace,
-    `Context.apply` should raise ValueError. If the dependent is a cluster-scoped Node, the apply should drop the owner
-    reference and log why.
+    """When a manifest makes the object being reconciled the owner of a ConfigMap in a different namespace,
+    `Context.apply` should raise ValueError, because Kubernetes does not allow cross-namespace owner references.
     """
     ones = [reference(site)]
     with pytest.raises(ValueError, match="other/c cannot be owned by shop/a"):
@@ -246,8 +245,8 @@ async def test_object_created_by_a_finalizer_is_collected_only_after_the_cleanup
 
 
 async def test_reconciled_object_is_neither_self_owned_nor_recreated(server):
-    """When a Website's reconcile calls `Context.apply` on that same Website, the apply should add no owner reference.
-    If the Website has been deleted, it should raise 404 instead of recreating it.
+    """When `Context.apply` targets the very object being reconciled, the apply should neither make that object its own
+    owner nor recreate the object after a deletion.
     """
 
     async def act(_, context):
@@ -276,8 +275,8 @@ async def test_constantly_changing_object_is_still_applied(server):
 
 
 async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(server, site, collector, parent):
-    """When a manifest would restore an owner reference that --cascade=orphan removed, or names an owner known to be in
-    another namespace, `Context.apply` should raise, even if RBAC forbids reading that owner.
+    """When RBAC forbids reading an owner, `Context.apply` should still reject owner references that it can tell are
+    wrong, such as one that a deletion with --cascade=orphan has just removed.
     """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
@@ -298,8 +297,8 @@ async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(se
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
-    """When a ConfigMap's owner is deleted with --cascade=orphan and later reconciles still try to set that owner, the
-    ConfigMap should not end up garbage collected, even if RBAC forbids checking whether the owner exists.
+    """When a ConfigMap's owner is deleted with --cascade=orphan, later reconciles should not be able to restore the
+    owner reference, which would get the ConfigMap garbage collected. Here RBAC forbids reading the owner.
     """
     server.forbid(SECRETS)
     runs = []
@@ -331,8 +330,8 @@ async def test_owner_is_kept_if_discovery_is_forbidden(server, parent):
 
 @pytest.mark.parametrize("by", ["the finalizer", "a user"])
 async def test_object_created_by_a_finalizer_gets_no_owner_once_orphaned(server, collector, by):
-    """When a controller's cleanup code creates a ConfigMap during a foreground deletion, and a user then switches the
-    deletion to --cascade=orphan, the ConfigMap should be left without an owner reference.
+    """When a user switches a custom resource's deletion from foreground to --cascade=orphan, a ConfigMap that the
+    resource's finalizer has created should not get an owner reference to that resource.
     """
 
     async def finalize(_, context):
@@ -356,8 +355,8 @@ def applying(body=None, **options):
 
 
 async def test_owner_is_set_at_once_during_a_background_deletion(server):
-    """When an object is deleted with background propagation and its controller applies a new ConfigMap while cleaning
-    up, the ConfigMap should be owned by that object from the start.
+    """When a custom resource is deleted with background propagation and its finalizer applies a new ConfigMap, that
+    same apply should set the owner reference, so that the ConfigMap is later garbage collected.
     """
     seen = []
 
@@ -373,7 +372,7 @@ async def test_owner_is_set_at_once_during_a_background_deletion(server):
 
 async def test_owner_in_the_dependents_namespace_is_accepted(server):
     """When a ConfigMap and its owner share a namespace, `Context.apply` should accept the owner reference, even if the
-    reconcile is for an object in another namespace or for the whole cluster.
+    object being reconciled is in a different namespace.
     """
     owner = reference(server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "other"}}))
 

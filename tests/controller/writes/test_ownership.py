@@ -69,8 +69,8 @@ async def test_operator_recognizes_an_object_it_created_before_a_restart(server,
 
 
 async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
-    """When a periodic reconcile applies a ConfigMap that no informer caches, it should send one request each time, and
-    not warn that the write keeps being repeated.
+    """When a periodic reconcile applies a ConfigMap that no informer caches, the controller should send one write per
+    reconcile and log no warning.
     """
 
     async def reconcile(_, context):
@@ -84,9 +84,9 @@ async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
 
 
 @pytest.mark.parametrize("adopt", [None, True])
-async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt):
-    """When `Context.apply` adopts another client's ConfigMap by adding an owner reference, it should report that in one
-    log line and one Event, unless the caller passed `adopt=True`.
+async def test_implicit_takeover_of_an_existing_object_is_reported_once(server, caplog, adopt):
+    """When `Context.apply` adds an owner reference to a ConfigMap that another client created, it should report the
+    takeover in one log line and one Event, unless the caller explicitly allowed takeovers.
     """
     server.create(CONFIG_MAPS, THEIRS)
     for _ in range(2):
@@ -98,10 +98,9 @@ async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt)
 
 
 @every_cache
-async def test_object_of_another_controller_is_never_adopted(server, site, setup):
-    """When a ConfigMap's controller owner reference points to another object, `Context.apply` should raise ValueError
-    even if adoption is explicitly allowed. Here that owner has the reconciled object's kind and name, but another API
-    group.
+async def test_object_of_another_controller_is_never_taken_over(server, site, setup):
+    """When a ConfigMap's ownerReferences already name another controller, `Context.apply` should raise ValueError and
+    change nothing, even if the caller allows taking over existing objects.
     """
     other = reference(site, apiVersion="other.test/v1", uid="other", controller=True)
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[other]))
@@ -112,9 +111,9 @@ async def test_object_of_another_controller_is_never_adopted(server, site, setup
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 @pytest.mark.parametrize("replaced", [True, False])
-async def test_deleted_object_is_recreated_but_a_replacement_conflicts(server, options, replaced):
-    """When an uncached ConfigMap is deleted between two applies of one reconcile, the second apply should recreate it.
-    If another client has already recreated it, the apply should raise 409.
+async def test_apply_recreates_a_deleted_object_unless_another_client_already_has(server, options, replaced):
+    """When a ConfigMap is deleted between two applies in one reconcile, the second apply should recreate it. If another
+    client has recreated it first, the apply should fail instead of overwriting that client's data.
     """
 
     async def act(_, context):
@@ -186,9 +185,9 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
         await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
 
 
-async def test_empty_shared_apply_removes_only_the_entry_of_its_own_object(server):
-    """When several custom resources each apply an entry to one ConfigMap under separate field managers (`shared=True`),
-    applying an empty manifest for one of them should remove only that resource's entry.
+async def test_removing_one_entry_from_a_shared_config_map_keeps_the_others(server):
+    """When a controller keeps one entry per custom resource in a shared ConfigMap, each under its own field manager,
+    applying an empty manifest for one resource should remove only that resource's entry.
     """
     names = ["x" * 200 + last for last in "yz"]
     for name in names:
@@ -219,10 +218,9 @@ async def test_empty_shared_apply_removes_only_the_entry_of_its_own_object(serve
 
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
-async def test_generated_role_grants_delete_only_if_adoption_is_possible(server, adopt, exists):
-    """When the fake API server generates an RBAC role for an operator that applies ConfigMaps, it should grant `delete`
-    only if the operator may add owners to existing ConfigMaps. The OwnerReferencesPermissionEnforcement admission
-    plugin requires this.
+async def test_generated_role_grants_delete_only_if_objects_may_be_taken_over(server, adopt, exists):
+    """When an RBAC role is generated from the requests that an operator made in a test, it should grant `delete` on
+    ConfigMaps only if the operator may take over existing ones. Changing ownerReferences can require that verb.
     """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
@@ -257,10 +255,9 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_apply_can_add_a_second_owner_unless_adopt_is_false(server, site):
-    """When a ConfigMap is controlled by one object and the reconcile of a second object adds a non-controller owner
-    reference, `Context.apply` should succeed. With `adopt=False`, which rejects objects that belong to others, the call
-    should raise ValueError.
+async def test_apply_can_add_a_second_owner_by_default(server, site):
+    """When a ConfigMap already has a controller owner reference, `Context.apply` should by default be able to add a
+    second, non-controller owner.
     """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
@@ -271,10 +268,9 @@ async def test_apply_can_add_a_second_owner_unless_adopt_is_false(server, site):
         assert sorted(owners(await step(applying(body)))) == ["a", "b"]
 
 
-async def test_shared_fields_do_not_make_a_foreign_object_ours(server):
-    """When an operator has only contributed fields to a user's ConfigMap with `apply(shared=True)`, the ConfigMap
-    should still count as the user's. `apply(adopt=False)`, which rejects objects created by others, should raise
-    ValueError.
+async def test_applying_fields_to_an_object_does_not_count_as_creating_it(server):
+    """When an operator is restricted to objects that it created, `Context.apply` should reject a user's ConfigMap with
+    ValueError, even if the operator has applied fields to that ConfigMap before.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
@@ -297,8 +293,8 @@ async def test_a_skipped_write_returns_the_kind(server, verb):
 
 
 async def test_a_skipped_patch_needs_no_discovery(server):
-    """When API discovery is down and a patch would not change a cached ConfigMap, `Context.patch_object` should still
-    succeed and return the ConfigMap, including its `kind`.
+    """When a patch would not change a cached ConfigMap, `Context.patch_object` should return the ConfigMap, even while
+    the API server's discovery endpoints are down.
     """
     server.create(CONFIG_MAPS, THEIRS)
     resource = Resource("", "v1", "configmaps")
@@ -319,9 +315,9 @@ async def apply_after_restart(server, setup, body, **options):
 
 @every_cache
 @pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
-async def test_operator_recognizes_its_shared_object_after_removing_all_fields(server, setup, metadata):
-    """When an operator creates a ConfigMap, removes all the fields that it applied, and restarts, the operator should
-    still recognize the ConfigMap as its own and be able to fill it again.
+async def test_operator_can_refill_an_object_that_it_created_and_emptied(server, setup, metadata):
+    """When an operator may modify only objects that it created, it should still be able to write to its own ConfigMap
+    after removing all the fields that it applied and restarting.
     """
     body = config_map(**metadata)
     for _ in range(2):
@@ -333,9 +329,9 @@ async def test_operator_recognizes_its_shared_object_after_removing_all_fields(s
     assert metadata.get("annotations", {}).items() <= found.metadata.annotations.items()
 
 
-async def test_removing_shared_fields_does_not_claim_another_operators_object(server):
-    """When an operator adds a label to another operator's ConfigMap and removes the label again, it should not conclude
-    that it created the ConfigMap. An apply restricted to its own objects should raise ValueError.
+async def test_adding_and_removing_a_label_does_not_count_as_creating_the_object(server):
+    """When an operator is restricted to objects that it created, `Context.apply` should reject someone else's ConfigMap
+    with ValueError, even if the operator earlier added and removed a label there.
     """
     server.create(CONFIG_MAPS, config_map(namespace="shop", annotations={"kube-informer/applied-by": "other"}))
     for body in (LABELLED, NAME_ONLY):
@@ -356,10 +352,9 @@ async def test_removing_shared_fields_keeps_the_operators_other_fields(server):
 
 
 @every_cache
-async def test_an_object_created_with_only_a_name_is_ours(server, setup):
-    """When an operator creates an empty ConfigMap without an owner reference and then restarts, it should still count
-    as the ConfigMap's creator. `apply(adopt=False)`, which rejects objects created by others, should be able to add a
-    label.
+async def test_restarted_operator_can_modify_an_object_it_created_with_only_a_name(server, setup):
+    """When an operator may modify only objects that it created, and creates a ConfigMap with nothing but a name, it
+    should still be able to label that ConfigMap after a restart.
     """
     created, again, labelled = [
         await apply_after_restart(server, setup, body, owned=False, adopt=False)
@@ -370,9 +365,9 @@ async def test_an_object_created_with_only_a_name_is_ours(server, setup):
 
 
 @every_cache
-async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup):
-    """When an operator applies a manifest containing only `metadata.name` to another client's ConfigMap, the apply
-    should succeed, but the operator should not treat the ConfigMap as its own afterwards.
+async def test_applying_only_a_name_does_not_count_as_creating_an_existing_object(server, setup):
+    """When an operator may modify only objects that it created, applying just `metadata.name` to another client's
+    ConfigMap should succeed, but a later apply that adds a label should still raise ValueError.
     """
     server.create(CONFIG_MAPS, THEIRS)
     found = await apply_after_restart(server, setup, NAME_ONLY, owned=False, adopt=False)
@@ -406,9 +401,9 @@ unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shar
 
 @every_cache
 @unowned_or_shared
-async def test_operator_can_refill_its_empty_object_after_another_client_edits_it(server, setup, options):
-    """When an operator creates an empty ConfigMap and another client edits it, the operator should still recognize the
-    ConfigMap as its own and be able to apply data to it.
+async def test_operator_can_write_to_an_object_it_created_after_others_edit_it(server, setup, options):
+    """When an operator may modify only objects that it created, it should still be able to write to its own ConfigMap,
+    even if all of the ConfigMap's content so far came from another client.
     """
     await apply_after_restart(server, setup, NAME_ONLY, owned=False)
     server.patch(CONFIG_MAPS, "c", LABELLED, namespace="shop")
@@ -420,8 +415,8 @@ async def test_operator_can_refill_its_empty_object_after_another_client_edits_i
 
 
 async def test_apply_recreates_a_deleted_object_that_had_another_controller(server):
-    """When a ConfigMap last seen as another controller's is deleted without the operator noticing, `Context.apply`
-    should create a new one under that name instead of rejecting it as someone else's.
+    """When another controller's ConfigMap is deleted without the operator noticing, `Context.apply` should create a new
+    ConfigMap of that name instead of failing because of the old one's owner.
     """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))

@@ -61,7 +61,7 @@ def end(server, name, how):
         (5, "any three", "fails"),
     ],
 )
-async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, victims, how):
+async def test_pods_are_replaced_at_once_under_ordinary_churn(server, caplog, workers, victims, how):
     """When a controller maintains a fixed number of pods and some are deleted or fail every five seconds, it should
     replace them within a second and log no warning. This churn must not be mistaken for a crash loop.
     """
@@ -122,8 +122,8 @@ async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, worke
 
 
 async def test_backoff_ends_after_a_crash_loop(server):
-    """When a ReplicaSet-like controller has slowed its pod creation because new pods kept crashing, it should return to
-    the desired number of pods once the crashes stop.
+    """When a controller's new pods keep crashing for two minutes and then stop crashing, the library's backoff on
+    repeated creates should end, so that the controller reaches its desired pod count again.
     """
     lifetimes = [0.5] * 1000
     crash_new_pods(server, "fails", lifetimes)
@@ -170,8 +170,8 @@ async def _without_events(exchange, proceed):
 
 
 async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, caplog):
-    """When another client deletes a ConfigMap every five seconds, the controller should recreate it promptly each time,
-    without mistaking these replacements for a runaway create loop.
+    """When a controller creates a ConfigMap with a fixed name and another client deletes it every five seconds, the
+    controller should recreate it each time, without backing off or warning.
     """
     server.create(WEBSITES, website())
 
@@ -187,8 +187,8 @@ async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, capl
 
 
 async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server):
-    """When a controller wants ten pods and creates only one per reconcile, it should reach and maintain ten, even
-    though every pod is deleted after 100 seconds.
+    """When a controller wants ten pods and creates only one per reconcile, it should reach ten and keep replacing
+    deleted pods, without the library throttling it as a runaway loop.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -208,8 +208,8 @@ async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server
 
 
 async def test_deleted_pods_are_replaced_promptly_after_a_gradual_scale_up(server):
-    """When a controller has scaled up one pod at a time without any spec change, it should go on replacing deleted pods
-    promptly, instead of staying throttled as a suspected runaway create loop.
+    """When a controller has scaled up one pod at a time without any spec change, it should still replace deleted pods
+    promptly. The library throttles runaway pod creation, which such a scale-up resembles.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())

@@ -87,8 +87,8 @@ async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field
     [("only allowed for updateStrategy 'RollingUpdate'", True), ("must be greater than minReadySeconds", False)],
 )
 async def test_error_suggests_removal_only_if_the_field_must_be_absent(server, message, has_advice):
-    """When an apply gets a 422 about a stored field that the manifest omits, the error should suggest patching that
-    field to None only if the field is forbidden, rather than merely out of range.
+    """When a leftover field on the live object makes an apply fail with 422, the error should suggest removing that
+    field, unless the API server objects only to the field's value.
     """
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     live = {"metadata": {"name": "b", "namespace": "shop", "managedFields": [entry]}, "spec": {"kept": 1}}
@@ -111,9 +111,9 @@ def untracked(server):
 
 @pytest.mark.usefixtures("untracked")
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
-async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, caplog):
-    """When an object has no managedFields, `apply(take_fields_of=["before-first-apply"])` should first take ownership
-    of the existing fields, so that a single apply removes those that the body omits.
+async def test_apply_can_remove_old_fields_from_an_object_without_managed_fields(server, setup, caplog):
+    """When an object has no managedFields and `Context.apply` is asked to take over its existing fields, a single apply
+    should remove the fields that are not in the applied manifest.
     """
     async with stepping(server, setup) as step:
         result = await step(lambda context: context.apply(CONFIG_MAPS, config_map(), adopt=True, take_fields_of=FIRST))
@@ -127,9 +127,9 @@ async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, 
 
 
 @pytest.mark.usefixtures("untracked")
-async def test_untracked_fields_of_another_controller_are_not_taken(server):
-    """When `Context.apply` is asked to take over the existing fields of a ConfigMap without managedFields, it should
-    raise ValueError if the ConfigMap's ownerReferences name another controller. The data should stay unchanged.
+async def test_another_controllers_object_is_protected_even_without_managed_fields(server):
+    """When a ConfigMap's ownerReferences name another controller, `Context.apply` should raise ValueError instead of
+    taking over the ConfigMap's fields, even if no field manager owns them.
     """
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [owner], "managedFields": [{}]}}, namespace="shop")
@@ -141,9 +141,8 @@ async def test_untracked_fields_of_another_controller_are_not_taken(server):
 
 @pytest.mark.usefixtures("untracked")
 async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server):
-    """When an object has no managedFields and one of its existing fields makes an apply fail with 422, the error should
-    suggest taking that field over with `take_fields_of=['before-first-apply']`. The API server assigns such fields to
-    that field manager.
+    """When an apply gets a 422 because of an existing field that no field manager owns, the error should tell the
+    caller which argument to pass to take over that field.
     """
     rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
     server.faults.add(match(name="c", when=is_write), rejection)
@@ -163,8 +162,8 @@ async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server)
     ],
 )
 async def test_422_is_diagnosed_by_dry_run_only_if_a_stored_field_may_clash(server, field, message, dry_runs):
-    """When a 422 suggests that a manifest clashes with a stored field, such as a new `exec` probe with an old
-    `httpGet`, `Context.apply` should check that suspicion with a dry run. Other 422s should cause none.
+    """When `Context.apply` gets a 422, it should investigate with a dry run only if a leftover field may be the cause,
+    such as an old `httpGet` in a probe that now uses `exec`.
     """
     stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
     body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})

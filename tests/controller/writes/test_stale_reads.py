@@ -62,9 +62,9 @@ async def test_status_patch_writes_only_what_changed_since_the_last_get(server):
 
 
 @pytest.mark.parametrize(("model", "edit"), [(Site, {"limit": 7, "weight": 7}), (OptionalSite, {"limit": 7})])
-async def test_first_status_keeps_another_clients_fields(server, model, edit):
-    """When a reconcile reads an object without a status and another client then sets one, `patch_status` with a model
-    instance should not overwrite that client's fields with the model's defaults.
+async def test_class_defaults_do_not_overwrite_a_status_set_by_another_client(server, model, edit):
+    """When a reconcile reads an object without a status and another client then sets one, patching the status with an
+    instance of a typed class should not overwrite that client's fields with the class's defaults.
     """
 
     async def act(site, context):
@@ -141,7 +141,9 @@ async def test_status_patch_with_a_stale_copy_of_the_metadata_does_not_conflict(
 
 @pytest.mark.parametrize(("part", "subresource"), [("spec", ""), ("status", "status")])
 async def test_patch_with_another_uid_conflicts(server, part, subresource):
-    """When a patch has the uid of another object, it should fail with a conflict and write nothing."""
+    """When `Context.patch_object` is given a patch whose `metadata.uid` differs from the target object's UID, it should
+    raise a 409 error and leave the object unchanged.
+    """
 
     async def act(_, context):
         patch = {"metadata": {"uid": "other"}, part: {"size": 9}}

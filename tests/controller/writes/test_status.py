@@ -58,9 +58,9 @@ async def test_conditions_are_merged_into_another_objects_status(server, setup, 
     assert ours == {"type": "Ready", "status": "True", "reason": "Fine", "message": "", "observedGeneration": 1}
 
 
-async def test_singleton_sets_a_condition_with_an_empty_patch(server):
-    """When a singleton (a reconcile loop that is tied to no object) calls `patch_object` with an empty status patch and
-    a `Condition`, the condition should be added to the target's status.
+async def test_condition_can_be_set_with_an_otherwise_empty_status_patch(server):
+    """When `patch_object` is given an empty status patch and a Ready condition, it should add Ready to the patched
+    object's existing conditions, even if the calling code is not reconciling any particular object.
     """
 
     async def report(context):
@@ -96,7 +96,7 @@ async def test_observed_generation_argument_overrides_the_cache(server):
     assert (result.metadata.generation, result["status"]["conditions"][-1]["observedGeneration"]) == (2, 1)
 
 
-async def test_replace_removes_omitted_keys_in_another_objects_status(server):
+async def test_status_patch_with_replace_removes_omitted_map_keys(server):
     """When `patch_object(subresource="status", replace=True)` writes the map `status.zones`, stored keys that the new
     map omits should be removed. `{"status": None}` should clear the whole status.
     """
@@ -177,8 +177,8 @@ both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object
 @with_and_without_a_model
 @both_methods
 async def test_replacing_the_status_resets_fields_left_at_their_defaults(server, caplog, library, typed, through):
-    """When a reconcile overwrites the status (`replace=True`) with a pydantic or msgspec object such as
-    `Status(phase="Failed")`, fields left at their defaults, such as `ready`, should lose their old stored values.
+    """When a reconcile replaces the status with `Status(phase="Failed")`, the class's other fields should not keep
+    their stored values. For example, `ready` should be reset to its default with pydantic, and removed with msgspec.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -192,8 +192,8 @@ async def test_replacing_the_status_resets_fields_left_at_their_defaults(server,
 @with_and_without_a_model
 @both_methods
 async def test_status_patch_warns_that_unset_fields_keep_their_stored_values(server, caplog, library, typed, through):
-    """When a pydantic or msgspec status leaves `ready` at its default of False while the API server has True, a status
-    patch should keep True and warn once, because the caller may have expected False.
+    """When a reconcile patches the status with `Status(phase="Failed")`, a stored `ready: true` should remain, because
+    unset fields are not sent. The library should warn, since the caller may expect the class's default of False.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -206,9 +206,9 @@ async def test_status_patch_warns_that_unset_fields_keep_their_stored_values(ser
 
 
 @libraries
-async def test_stored_default_logs_no_warning(server, caplog, library):
-    """When a pydantic or msgspec status leaves `ready` at its default of False and the API server also has False,
-    `Context.patch_status` should not warn that the two values differ.
+async def test_no_warning_if_an_unset_status_field_already_has_its_default_value(server, caplog, library):
+    """When `Context.patch_status` is given a typed object that leaves `ready` unset, it should log no warning if the
+    value on the API server already equals that field's default.
     """
     server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
     cls = status_class(library)
@@ -218,9 +218,8 @@ async def test_stored_default_logs_no_warning(server, caplog, library):
 
 @pytest.mark.parametrize("replace", [True, False])
 async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
-    """When a nested pydantic model leaves `status.dns.ready` at its default, `Context.patch_status` should write that
-    default only if told to overwrite instead of merge (`replace=True`). Otherwise it should warn that the old value
-    remains.
+    """When `status.dns.ready` is True on the API server and a nested pydantic model leaves it unset,
+    `Context.patch_status` should reset the field to its default of False only with `replace=True`.
     """
     server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
     dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
@@ -242,8 +241,8 @@ async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
 
 
 async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
-    """When a pydantic status leaves `ready` at its default of False while the API server has True under the alias
-    `isReady`, `Context.patch_status` should warn that the stored value will not be reset to False.
+    """When `Context.patch_status` is given a pydantic model that leaves `ready` unset, it should warn that the field
+    keeps its stored value, even if that value is stored under the alias `isReady`.
     """
     pydantic = pytest.importorskip("pydantic")
     server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")

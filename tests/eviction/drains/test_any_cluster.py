@@ -176,9 +176,9 @@ async def play(scene: Scenario, server: Simulation, api: Any) -> None:
 @settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
 @given(SCENARIOS)
 @example(Scenario([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
-def test_generated_drains_are_safe_and_end_by_the_deadline(scene: Scenario) -> None:
-    """When `drain` runs with random workloads, API server outages and restarts, it should end within its timeout and
-    evict only the selected pods. It should never report a node as drained too early.
+def test_drain_of_a_random_cluster_ends_on_time_and_misses_no_pod(scene: Scenario) -> None:
+    """When `drain` runs on a randomly generated cluster with API server outages, it should end within its timeout, and
+    never report a node as drained while pods remain to be evicted.
     """
 
     async def main() -> None:

@@ -34,8 +34,8 @@ def unblock(server: Simulation) -> None:
 
 
 async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simulation, api: Any) -> None:
-    """When draining nodes queue for a PDB's next allowed disruption and one node moves ahead of another, the drain
-    should request exactly one reconcile of the overtaken node.
+    """When a draining node is waiting for a PDB and a higher-priority node starts waiting too, the lower-priority node
+    should be reconciled once, so that its progress shows the new reason for waiting.
     """
     server.nodes(2)
     block(server)
@@ -57,8 +57,8 @@ async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simula
 async def test_second_node_waits_while_the_first_cannot_be_read(
     server: Simulation, api: Any, allowed: int, reason: str
 ) -> None:
-    """When two nodes are draining and a GET of the first fails, the drain should report the second node's PDB-protected
-    pod as waiting. The first node has priority and may need every disruption that the PDB allows.
+    """When an API error hides which pods are on the first of two draining nodes, the second node's PDB-protected pod
+    should wait. A PDB's allowed disruptions go to the first node first.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
@@ -70,8 +70,8 @@ async def test_second_node_waits_while_the_first_cannot_be_read(
 
 
 async def test_second_node_proceeds_once_the_first_has_nothing_to_evict(server: Simulation, api: Any) -> None:
-    """When two nodes are draining, `drain` should evict the second node's PDB-protected pod as soon as it learns that
-    the first node, which has priority, has nothing to evict.
+    """When `drain` is given two nodes and finds that the first node's only pod is already terminating, it should evict
+    the second node's pod without waiting for that termination.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -150,8 +150,8 @@ async def test_blocked_pod_is_explained_by_the_429_and_not_by_a_stale_pdb(
 
 
 async def test_disruption_taken_by_another_client_does_not_delay_the_retry(server: Simulation, api: Any) -> None:
-    """When a PDB blocks a pod, `drain` should try the eviction after 30 s. That wait should not restart if the PDB
-    briefly allows a disruption that another client takes first.
+    """When a PDB briefly allows a disruption but another client uses it first, `drain` should keep its regular 30 s
+    retry schedule instead of restarting the timer.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -163,8 +163,8 @@ async def test_disruption_taken_by_another_client_does_not_delay_the_retry(serve
 
 
 async def test_next_eviction_is_tried_30_seconds_after_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
-    """When a blocking PDB lets one pod be evicted and then blocks again, `drain` should wait a full 30 s from that
-    eviction before trying the next pod.
+    """When an eviction uses up a PDB's only allowed disruption, `drain` should wait its full retry interval, 30 s by
+    default, before trying to evict the PDB's next pod.
     """
     block(server)
     for node in server.nodes(1) * 2:
@@ -243,7 +243,9 @@ async def test_next_step_resends_cancelled_evictions(server: Simulation, api: An
 
 
 async def test_pod_deleted_before_the_response_counts_as_evicted(server: Simulation, api: Any) -> None:
-    """When a pod has disappeared by the time that its eviction is confirmed, it should count as evicted."""
+    """When a pod disappears before the successful response to its eviction arrives, `drain` should still list the pod
+    as evicted.
+    """
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
         response = await server.evictions(call)
@@ -330,8 +332,8 @@ async def test_overdue_retry_of_a_pdb_list_requests_a_prompt_requeue(server: Sim
 
 
 async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: Any) -> None:
-    """When a `Drainer` polls a node because RBAC forbids watching pods, and the node's GET fails, it should request a
-    requeue after one second.
+    """When a drain lacks permission to watch pods and has to poll instead, a poll that fails with a 500 should be
+    retried after one second.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -344,8 +346,8 @@ async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: An
 
 
 async def test_blocked_pod_does_not_stop_polling(server: Simulation, api: Any) -> None:
-    """When RBAC forbids watching pods, `Drainer.step` should requeue after one second to poll a terminating pod, even
-    though a PDB blocks another pod.
+    """When a drain cannot watch pods, it should poll a terminating pod every second, even if another pod's blocked
+    eviction is not due for a retry until much later.
     """
     block(server)
     server.pod(*server.nodes(1))
@@ -396,9 +398,9 @@ async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any
         assert (await drainer.step("n0")).evicted == ("default/web-0",)
 
 
-async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation, api: Any) -> None:
-    """When another client uncordons the node during `drain(wait_for_volumes=False)`, the drain should cordon it again
-    at once.
+async def test_node_uncordoned_during_a_drain_is_cordoned_again_at_once(server: Simulation, api: Any) -> None:
+    """When another client uncordons a node during its drain, `drain` should cordon the node again at once. Turning off
+    the unrelated option `wait_for_volumes` must not disable this.
     """
     server.pod(*server.nodes(1), stops_after=9)
     server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -406,9 +408,9 @@ async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation,
     assert times_of(server, match("patch", NODES)) == [0, 2]
 
 
-async def test_pod_update_after_an_uncordon_still_requests_a_reconcile(server: Simulation, api: Any) -> None:
-    """When someone uncordons a node in the middle of its drain, the drain should keep watching the node's pods, so that
-    a later pod update triggers a reconcile of the node.
+async def test_drain_still_notices_pod_updates_after_an_uncordon(server: Simulation, api: Any) -> None:
+    """When someone uncordons a node that an operator is still draining, the drain should keep notifying the operator of
+    changes to that node's pods.
     """
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
@@ -429,7 +431,7 @@ async def test_pod_update_after_an_uncordon_still_requests_a_reconcile(server: S
 
 async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server: Simulation, api: Any) -> None:
     """When two nodes are drained in sequence and each already runs a replica that tolerates the cordon, `drain` should
-    evict the second replica too, not mistake it for the first one rescheduled.
+    evict both replicas. Only replacements created during the drain may stay.
     """
     nodes = server.nodes(2)
     for node in nodes:
@@ -439,8 +441,8 @@ async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server
 
 
 async def test_malformed_pod_is_evicted_once_it_is_repaired(server: Simulation, api: Any) -> None:
-    """When a malformed pod is repaired in the middle of a drain, `drain` should evict it like any pod that was there
-    from the start, even if it tolerates the cordon.
+    """When a pod cannot be decoded at the start of a drain and is repaired a moment later, `drain` should evict it
+    instead of leaving it on the node.
     """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -493,9 +495,9 @@ async def test_last_replica_waits_for_an_externally_deleted_one(
     assert evicted_at(server, last) == seconds
 
 
-async def test_last_ready_pod_is_kept_after_another_drain_is_abandoned(server: Simulation, api: Any) -> None:
-    """When one of two replicas is evicted and its node's drain is then abandoned, a `Drainer` with
-    `keep_one_ready=True` should still delay evicting the other replica on a second node.
+async def test_last_ready_pod_is_kept_after_another_nodes_drain_is_cancelled(server: Simulation, api: Any) -> None:
+    """When a drain evicts one of two replicas and is then cancelled, a second node's drain with `keep_one_ready=True`
+    should still wait for a replacement before evicting the remaining replica.
     """
     for node in server.nodes(2):
         server.pod(node, stops_after=9)
@@ -517,11 +519,11 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
 
 
 @pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
-async def test_replacement_is_not_looked_for_ten_minutes_after_an_eviction(
+async def test_drain_looks_for_a_replacement_only_after_a_recent_eviction(
     server: Simulation, api: Any, pause: int, lists: int
 ) -> None:
-    """When a drain is configured to keep one replica ready, it should check whether recently evicted replicas were
-    replaced before evicting the last one. An eviction over ten minutes ago should no longer count as recent.
+    """When a drain with `keep_one_ready=True` is about to evict a workload's last replica, it should first look for a
+    replacement pod only if another replica was evicted in the past ten minutes.
     """
     for node in server.nodes(3)[:2]:
         server.pod(node)
@@ -575,9 +577,9 @@ async def test_volumes_come_from_node_status_if_listing_attachments_fails(server
     assert (await drain(api, "n0", volume_timeout=5)).nodes["n0"].volumes == ("kubernetes.io/csi/disk.test^disk",)
 
 
-async def test_forbidden_claims_do_not_delay_the_drain(server: Simulation, api: Any) -> None:
-    """When all of a node's attached volumes belong to DaemonSet pods, `drain` should finish at once, even if RBAC
-    forbids reading their PVCs. DaemonSet pods stay on the node, so their volumes will not detach.
+async def test_drain_does_not_wait_for_daemonset_volumes_without_pvc_access(server: Simulation, api: Any) -> None:
+    """When all of a node's volumes belong to DaemonSet pods, `drain` should skip its usual wait for volumes to detach,
+    even if RBAC forbids reading PVCs. DaemonSet pods are never evicted.
     """
     for node in server.nodes(1) * 2:
         server.pod(node, "agent", owner="DaemonSet", detaches_after=1)

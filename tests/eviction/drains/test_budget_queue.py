@@ -94,11 +94,11 @@ def test_restarted_drain_moves_to_the_back() -> None:
     ],
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
-def test_choice_of_pods_to_evict_is_cacheable_only_while_all_must_wait(
+def test_pdb_is_marked_idle_only_while_its_pods_are_just_waiting(
     headroom: int, state: State, overdue_at: float, is_idle: bool
 ) -> None:
-    """When a drain works out which pods a PDB lets it evict, it should mark the result as cacheable only if every pod
-    must wait, no eviction is in flight and no node's drain has stalled.
+    """When a PDB allows no disruption and all its pods are just waiting to be evicted, the drain should mark that PDB
+    as idle, to avoid re-evaluating it on every reconcile.
     """
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))

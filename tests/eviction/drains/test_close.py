@@ -74,8 +74,8 @@ async def test_the_other_drainer_keeps_working(server, factory):
 
 
 async def test_close_cancels_the_retries_of_blocked_evictions(server, factory):
-    """When a `Drainer` is closed while a PDB blocks its evictions, it should never request another reconcile. It should
-    also remove its retry delays from the rate limiter (`EvictionThrottle`) that the caller passed in.
+    """When an operator stops its node drains with `Drainer.close` while a PDB is blocking evictions, all pending
+    retries of those evictions should be cancelled.
     """
     server.budget("web", 0)
     woken, throttle = [], EvictionThrottle(clock=asyncio.get_running_loop().time)

@@ -59,9 +59,9 @@ async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
             await cordon(api, "n9")
 
 
-async def test_drain_works_on_the_plain_fake_server(caplog: pytest.LogCaptureFixture) -> None:
-    """When a `FakeApiServer` serves only nodes and pods, and no PDBs or VolumeAttachments, `drain` should evict the pod
-    without logging a warning.
+async def test_drain_succeeds_if_the_server_serves_only_nodes_and_pods(caplog: pytest.LogCaptureFixture) -> None:
+    """When the fake API server has no PDB or VolumeAttachment API, `drain` should still empty a node without logging a
+    warning.
     """
     async with FakeApiServer([NODES, PODS]) as server, server.api_client() as api:
         evictions = FakeEvictions(server)
@@ -356,8 +356,8 @@ async def test_invalid_arguments_raise_before_any_request(server: Simulation, ap
 async def test_nodes_sharing_a_pdb_finish_in_order(
     budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When nodes share a PDB, `drain` should empty them one after the other, as fast as the PDB allows and without a
-    rejected eviction.
+    """When one PDB covers pods on several nodes, `drain` should spend the allowed disruptions on one node after
+    another, in the order in which the caller listed the nodes.
     """
     async with Simulation(budgets) as server, server.api_client() as api:
         nodes = server.nodes(6)
@@ -378,9 +378,11 @@ WAYS_TO_UNBLOCK: dict[str, Callable[[Simulation], object]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("opening", WAYS_TO_UNBLOCK)
-async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api: Any, opening: str) -> None:
-    """When a PDB requires all replicas to stay available, `drain` should try to evict each replica once, and then only
-    one every 30 s across all nodes. The drain should finish as soon as the PDB is relaxed or deleted.
+async def test_blocking_pdb_gets_one_eviction_retry_every_30_seconds(
+    server: Simulation, api: Any, opening: str
+) -> None:
+    """When one PDB keeps blocking pods on several nodes, `drain` should send a single retry every 30 s for the whole
+    PDB, instead of a retry for each pod or node.
     """
     nodes = server.nodes(3)
     server.budget("db", 0)
@@ -435,7 +437,7 @@ async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, ap
     assert str(await failing_drain(api, nodes)).count(f"(disruption budget web failed to sync: {cause})") == 2
 
 
-async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: Any) -> None:
+async def test_repeated_webhook_failure_is_reported_only_once(server: Simulation, api: Any) -> None:
     """When evictions get three "failed calling webhook" errors that differ only in a port number, `drain` should report
     that cause to `on_progress` only once.
     """
@@ -480,8 +482,8 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
 
 
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
-    """When a PDB's `currentHealthy` reaches `desiredHealthy`, `drain` should evict its unready pod at once, although
-    `disruptionsAllowed` is still 0.
+    """When a PDB blocks an unready pod, `drain` should evict that pod as soon as `currentHealthy` reaches
+    `desiredHealthy`. Kubernetes permits this even while `disruptionsAllowed` is 0.
     """
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
@@ -541,11 +543,11 @@ async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: 
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_forbidden_pdbs_fall_back_to_the_throttle(
+async def test_blocked_eviction_is_retried_on_a_timer_without_pdb_access(
     server: Simulation, api: Any, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When RBAC forbids listing or watching PDBs, `drain` should retry a blocked eviction at the interval of the
-    caller's `EvictionThrottle`, and warn once about the missing permission.
+    """When RBAC forbids listing or watching PDBs, `drain` should retry a blocked eviction at the configured interval,
+    and warn once about the missing permission.
     """
     server.pod(*server.nodes(1))
     server.budget("web", 0)
@@ -563,11 +565,11 @@ async def test_forbidden_pdbs_fall_back_to_the_throttle(
 
 
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
-async def test_existing_pod_noticed_late_is_evicted_despite_tolerating_the_cordon(
+async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
 ) -> None:
-    """When `drain` notices an existing pod late, for example because its labels only now match `pod_selector`, it
-    should evict that pod even if the pod tolerates the cordon.
+    """When an existing pod starts to match `pod_selector` or becomes decodable mid-drain, `drain` should evict it. It
+    must not be mistaken for a newly created replacement, which may stay on the node.
     """
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))

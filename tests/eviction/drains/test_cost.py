@@ -62,9 +62,9 @@ async def work_for_four_evictions(work: Counter[str], *, unrelated: int = 0, blo
         return counted
 
 
-async def test_unrelated_pdbs_add_no_selector_tests(work: Counter[str]) -> None:
-    """When a namespace has 40 PDBs that match none of the drained pods, the drain should not evaluate all their label
-    selectors for each eviction.
+async def test_label_matching_does_not_scale_with_the_number_of_unrelated_pdbs(work: Counter[str]) -> None:
+    """When a namespace has 40 unrelated PDBs instead of one, a drain should evaluate label selectors at most twice as
+    often.
     """
     few, many = [await work_for_four_evictions(work, unrelated=count) for count in (1, 40)]
     assert 0 < many["selects"] < 40

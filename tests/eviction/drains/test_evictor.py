@@ -17,9 +17,9 @@ from .test_commands import FORBIDDEN, failing_drain
 SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
 
 
-async def test_rejection_count_restarts_when_the_error_changes(server: Simulation, api: Any) -> None:
-    """When a pod's eviction is rejected twice for overlapping PDBs and then twice with 403, `drain` should keep
-    retrying and succeed. It gives up after three 403s in a row, but other errors do not count towards those three.
+async def test_other_errors_do_not_count_towards_the_retry_limit_for_403s(server: Simulation, api: Any) -> None:
+    """When an eviction fails twice because of overlapping PDBs and then twice with 403, `drain` should retry and
+    succeed. The first two errors must not count towards the limit of three 403s.
     """
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, SEVERAL, times=2)
@@ -27,9 +27,9 @@ async def test_rejection_count_restarts_when_the_error_changes(server: Simulatio
     assert (await drain(api, "n0")).done
 
 
-async def test_a_pause_applies_to_every_pod(server: Simulation, api: Any) -> None:
-    """When an overloaded API server rejects one node's eviction with Retry-After, `Drainer.step` should delay another
-    node's eviction too, and report "the API server is overloaded".
+async def test_server_overload_postpones_evictions_on_other_nodes_too(server: Simulation, api: Any) -> None:
+    """When an overloaded API server rejects one pod's eviction with Retry-After, the drain should postpone evictions on
+    other nodes too, and report "the API server is overloaded".
     """
     for node in server.nodes(2):
         server.pod(node, node)
@@ -116,8 +116,8 @@ async def test_retry_after_of_a_second_webhook_denial_is_honored(server: Simulat
 
 
 async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server: Simulation, api: Any) -> None:
-    """When a PDB rejects an eviction with `Retry-After: 10` two seconds before the drain's next periodic retry is due,
-    `drain` should still retry in two seconds, not ten.
+    """When `drain` is retrying a PDB-blocked eviction every 30 s, an extra attempt in between should not shift that
+    schedule, even if the PDB's rejection carries a Retry-After.
     """
     server.pod(*server.nodes(1))
     server.budget("web", 0)

@@ -67,8 +67,8 @@ async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
 
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
 async def test_only_one_new_replica_may_stay_per_evicted_pod(server: Simulation, api: Any, tolerations: Any) -> None:
-    """When one pod is evicted and two new replicas land on the cordoned node, `drain` should evict only the second. To
-    avoid an endless eviction loop, it lets exactly one replacement stay per evicted pod.
+    """When `drain` evicts one pod and two new replicas that tolerate the cordon land on the node, it should let one
+    stay as the replacement and evict the other. Evicting replacements would loop forever.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
     server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
@@ -156,11 +156,11 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
     ("options", "asked_at"),
     [({"timeout": 100}, 50), ({"timeout": None}, 600), ({"timeout": 100, "critical_last": False}, 0)],
 )
-async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
+async def test_critical_pod_does_not_wait_forever_for_a_blocked_ordinary_pod(
     server: Simulation, api: Any, options: Any, asked_at: int
 ) -> None:
-    """When a PDB keeps blocking an ordinary pod, `drain` should stop saving system-critical pods for last and evict
-    them halfway through its timeout. With `timeout=None`, it should evict them after ten minutes.
+    """When a system-critical pod is due to be evicted last but another pod stays blocked, `drain` should evict the
+    critical pod anyway after half the drain's timeout, or ten minutes if there is none.
     """
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
@@ -247,7 +247,7 @@ async def test_last_replica_is_evicted_without_a_replacement(
         "a pod after it",
     ],
 )
-async def test_tight_timeout_reserves_the_grace_period(
+async def test_last_replica_is_evicted_in_time_to_stop_before_the_drain_times_out(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
     """When `drain` keeps a workload's last replica running while it waits for a replacement, it should stop waiting
@@ -289,8 +289,8 @@ async def test_slow_termination_still_meets_the_timeout(
 async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
-    """When `drain` is postponing the last replica's eviction to avoid downtime, it should shorten that wait if the
-    previous replica was slow to terminate. This leaves time for another slow termination before the timeout.
+    """When a drain with a timeout evicts two replicas in turn and the first terminates slowly, it should evict the
+    second earlier than usual, to leave time for another slow termination.
     """
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
@@ -303,7 +303,7 @@ async def test_quick_replacement_keeps_one_pod_ready(
     server: Simulation, api: Any, limit: int, has_critical_pods: bool
 ) -> None:
     """When a workload's two replicas are on two draining nodes and new pods become ready within seconds, `drain` should
-    keep one pod ready throughout, even with a short timeout.
+    keep at least one of the workload's pods ready at all times.
     """
     nodes, ready = server.nodes(2), record_ready_counts(server, "web")
     for name in nodes:
@@ -337,7 +337,9 @@ async def test_deployment_revisions_count_as_one_workload(server: Simulation, ap
 
 
 async def test_stuck_replica_does_not_block_another_node(server: Simulation, api: Any) -> None:
-    """When one of two replicas never finishes terminating, `drain` should still finish the other replica's node."""
+    """When two draining nodes each run a replica of one workload and the first node's replica is stuck in Terminating,
+    the second node should still be drained.
+    """
     server.nodes(2)
     server.pod("n0", stops_after=None)
     server.pod("n1")
@@ -378,8 +380,8 @@ async def test_brief_pdb_overlap_is_retried_quickly(
 
 
 async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Simulation, api: Any) -> None:
-    """When an eviction fails because two PDBs cover the pod, the drain should retry after 1 s. If one PDB is then
-    deleted and the other still blocks, the next retry should wait 30 s.
+    """When an eviction's error changes from "more than one PDB" to an ordinary PDB rejection, the drain should switch
+    from quick retries to its usual 30 s interval for blocked pods.
     """
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
@@ -440,8 +442,8 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a PDB blocks an eviction, a dry-run drain should by default predict success only if the PDB will allow the
-    eviction once all of its pods are healthy.
+    """When a PDB blocks an eviction only until its pods become ready, a dry-run drain with default options should
+    predict success. If the PDB blocks permanently, the dry run should predict failure.
     """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
@@ -553,8 +555,8 @@ async def test_strict_drain_succeeds_if_only_a_daemonset_pod_and_its_volume_rema
 async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
     server: Simulation, api: Any, restart_at: int
 ) -> None:
-    """When a node runs a database pod and a DaemonSet pod that each have a PVC, `drain` should wait for the database's
-    volume to detach, even if RBAC forbids reading PVCs to see whose volume it is.
+    """When RBAC forbids reading PVCs, `drain` should still wait for an evicted pod's volume to detach, instead of
+    assuming that the volume belongs to a DaemonSet pod that stays on the node.
     """
     server.pod(*server.nodes(1), "db", detaches_after=5)
     server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
@@ -594,8 +596,8 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
 
 
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
-    """When `drain` has evicted one of two replicas and cannot list pods to see whether a replacement is ready, it
-    should wait a limited time as a precaution, and then evict the other replica.
+    """When `drain` has evicted one of two replicas and cannot list the workload's pods, it should postpone the second
+    eviction for a limited time, because that replica may be the only one still serving.
     """
     for name in server.nodes(2):
         server.pod(name)

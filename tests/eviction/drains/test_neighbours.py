@@ -57,8 +57,8 @@ async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> Non
 
 
 async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a pod that a PDB blocks loses its labels and `ownerReferences`, `drain` should fail instead of evicting it,
-    because a pod without a controller requires `force=True`.
+    """When a pod is orphaned while it is waiting to be evicted, `drain` should fail instead of evicting it, because
+    evicting a pod without a controller requires `force=True`.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
@@ -68,8 +68,8 @@ async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None
 
 
 async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a pod that a PDB blocks loses its labels, and its `ownerReferences` a moment later, `drain` should not evict
-    it in between. It should fail, because a pod without a controller requires `force=True`.
+    """When removing a pod's labels frees it from a blocking PDB and orphans it a moment later, `drain` should fail
+    without evicting the pod. Evicting an orphan requires `force=True`.
     """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
@@ -120,7 +120,7 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
 @pytest.mark.parametrize("apps", ["abc", "aaa"])
-async def test_migrating_pod_is_tried_once_and_again_when_finished(
+async def test_eviction_is_requested_before_and_after_a_live_migration(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
     """When a webhook responds to evictions by live-migrating PDB-blocked pods, as in KubeVirt, a drain should request
@@ -159,8 +159,8 @@ async def test_pdb_status_updates_do_not_postpone_eviction_retries(
 async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When a test builds a blocking PDB with the helper `budget(allowed=0)`, the PDB should by default look as if one
-    replica is not ready yet, so that a drain waits instead of trying evictions immediately.
+    """When a test builds a PDB with the helper `budget(allowed=0)`, a drain should treat the block as temporary, and
+    wait for it to lift instead of sending evictions that would be rejected.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
@@ -260,8 +260,8 @@ async def test_critical_or_user_selected_pod_is_evicted_after_the_others(
 
 
 async def test_malformed_pod_fails_an_ordered_drain_before_any_eviction(server: Simulation, api: Any) -> None:
-    """When the caller asks for one pod to be evicted last and the node's other pod is too malformed to parse, `drain`
-    should fail immediately without evicting either pod.
+    """When the caller wants a storage pod evicted last, but the node's other pod cannot be decoded and so cannot be
+    evicted, `drain` should fail at once and leave both running.
     """
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
@@ -335,8 +335,8 @@ async def test_volume_wait_is_skipped_if_disabled_or_the_node_is_unreachable(
 async def test_drain_counts_volumes_if_it_may_not_read_pvcs_or_pvs(
     server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When RBAC forbids reading PVCs or PVs, `drain` should wait until the number of attached volumes drops to the
-    number that DaemonSet pods use. Its result and a warning should name the volumes that remain attached.
+    """When RBAC prevents `drain` from looking up which pod uses which volume, it should finish once no more volumes are
+    attached than the node's DaemonSet pods need. Their volumes never detach.
     """
     server.forbid(resource)
     result = await drain(api, stateful)
@@ -373,8 +373,8 @@ async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, 
 
 
 async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
-    """When `drain` handles many nodes and every LIST of VolumeAttachments hangs, it should keep evicting pods without
-    delay. It should stop waiting for volumes after `volume_timeout`.
+    """When `drain` checks whether emptied nodes still have volumes and every LIST of VolumeAttachments hangs, evictions
+    on another node should continue without delay.
     """
     *_, busy = nodes = server.nodes(25)
     server.budget("web", 1)
@@ -397,9 +397,8 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
 
 
 async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Simulation, api: Any) -> None:
-    """When a node's pods are gone but a volume stays attached, the `Drainer` should wait the full `volume_timeout`,
-    even past the deadline for evicting pods. It should then report the node as drained, because an attached volume only
-    causes a warning by default.
+    """When an operator's drain has evicted all pods before its deadline but a volume stays attached, the drain should
+    wait the full `volume_timeout` for the detach, even past that deadline.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
@@ -412,9 +411,11 @@ async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Sim
 
 
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
-async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: Any, uncordoned_at: float) -> None:
-    """When an emptied node is uncordoned while every GET of it fails, `Drainer.step` should keep requeuing with a delay
-    instead of reporting it as drained. Once GETs succeed, it should cordon the node again.
+async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
+    server: Simulation, api: Any, uncordoned_at: float
+) -> None:
+    """When someone uncordons a draining node while GETs of that node are failing, the drain should keep retrying until
+    it can cordon the node again, instead of reporting success.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     server.later(0.6, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=None))
@@ -440,8 +441,8 @@ async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: A
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When evictions fail on two nodes, for example with 500s, the Prometheus gauge for blocked evictions should count
-    each node once. If a webhook denies the evictions, the gauge should count each pod instead.
+    """When evictions fail, the `eviction_blocked_keys` gauge should count what is waiting for a retry: whole nodes
+    after errors such as 500, but individual pods after webhook denials, which concern one pod each.
     """
     for node in server.nodes(2):
         for app in "abc":
@@ -494,9 +495,11 @@ async def test_every_request_renews_expired_credentials(server: Simulation, api:
 
 
 @pytest.mark.every_host
-async def test_drain_works_on_every_event_loop(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When the event loop is uvloop or starts tasks eagerly, `drain` should still empty nodes in the given order, honor
-    its timeout, and propagate an exception from `on_progress`.
+async def test_drain_empties_nodes_in_order_on_every_event_loop(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When `drain` runs on uvloop or with eager tasks, it should empty nodes in the given order, just as on the default
+    asyncio event loop.
     """
     nodes = server.nodes(3)
     server.budget("web", 1, replaced_after=0.02)

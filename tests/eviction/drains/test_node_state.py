@@ -48,8 +48,8 @@ def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applie
 
 
 def test_pod_arrival_lookup_still_works_after_another_drain_sees_it_deleted() -> None:
-    """When two drains of one node share a record of pod arrival times and one drain sees a pre-existing pod disappear,
-    the other drain's lookup should still report that pod as pre-existing.
+    """When two drains of one node overlap and the newer drain sees that a pod was deleted, the older drain should not
+    crash on looking up when that pod arrived on the node.
     """
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)

@@ -20,8 +20,8 @@ from .simulation import PODS
 async def test_volume_that_stays_attached_fails_the_drain_only_in_strict_mode(
     server, api, strict, deadline_seconds, volume_timeout, timed_out
 ):
-    """When a volume stays attached to a node, the drain should fail only with `strict=True`. The failure should be
-    marked `timed_out` if the drain's overall deadline ended the wait.
+    """When an evicted pod's volume does not detach from the node in time, the drain should fail only if the caller
+    passed `strict=True`.
     """
     server.pod(*server.nodes(1), detaches_after=500)
     deadline = in_seconds(deadline_seconds)
@@ -33,8 +33,8 @@ async def test_volume_that_stays_attached_fails_the_drain_only_in_strict_mode(
 
 
 async def test_pod_deleted_by_another_client_does_not_leak_memory(server, api):
-    """When another client deletes a pod and the pod exits successfully during its grace period, the drain should
-    eventually drop its record of that pod instead of leaking memory.
+    """When a node is drained while one of its pods is already being deleted by another client, the library should not
+    keep that pod in memory forever.
     """
     pod = server.pod(*server.nodes(1), "deleted-by-another-client", stops_after=3)
     server.delete(PODS, pod)

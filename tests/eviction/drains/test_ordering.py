@@ -16,9 +16,9 @@ from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain
 CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
-async def test_critical_pod_does_not_wait_for_a_webhook(server: Simulation, api: Any) -> None:
-    """When a webhook denies an ordinary pod's eviction, `drain` should evict a system-critical pod immediately,
-    although such pods normally go last.
+async def test_critical_pod_does_not_wait_for_a_pod_that_a_webhook_blocks(server: Simulation, api: Any) -> None:
+    """When a system-critical pod is due to be evicted last but a webhook blocks the node's other pod, `drain` should
+    evict the critical pod at once, because waiting could deadlock.
     """
     server.budget("web", 1)
     held, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
@@ -37,9 +37,9 @@ async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulati
     assert 5 <= (evicted_at(server, dns) or 0) <= 8
 
 
-async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Simulation, api: Any) -> None:
-    """When an ordinary pod keeps running although its eviction was accepted, `drain` should evict a system-critical pod
-    after ten minutes anyway. Critical pods normally wait until the other pods are gone.
+async def test_critical_pod_waits_only_ten_minutes_for_a_pod_that_keeps_running(server: Simulation, api: Any) -> None:
+    """When a system-critical pod is due to be evicted last but another pod keeps running despite an accepted eviction,
+    `drain` should stop waiting after ten minutes and evict the critical pod.
     """
     server.pod(*server.nodes(1), webhook="swallows")
     dns = server.pod("n0", "dns", **CRITICAL)
@@ -69,8 +69,8 @@ def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
 
 
 async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
-    """When a node runs a database pod and a system-critical pod, `drain` should evict the critical pod last, even if
-    the database's PDB briefly looks permanently blocked while a replica is recreated.
+    """When a PDB blocks a database pod while another replica is being recreated, `drain` should treat the block as
+    temporary and still evict the node's system-critical pod last.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 2, expectedPods=3)
@@ -82,8 +82,8 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
 
 
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
-    """When a replica disappears and is not recreated, so that its PDB's `expectedPods` stays equal to `minAvailable`,
-    `drain` should report that the PDB blocks evictions permanently.
+    """When a workload shrinks from three replicas to two for good and its PDB requires two healthy pods, `drain` should
+    report that the PDB blocks evictions permanently.
     """
     db, dns = lose_a_replica(server)
     set_status_at(server, 4, currentHealthy=1)

@@ -28,9 +28,9 @@ async def test_uncordoned_node_gets_no_evictions_while_reads_fail(server: Simula
     assert evicted_at(server, pod) == 9
 
 
-async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> None:
-    """When `Drainer.step` is cancelled during the GET of a node that someone uncordoned, the next call should repeat
-    the GET and cordon the node again.
+async def test_uncordon_is_still_reverted_after_a_cancelled_reconcile(server: Simulation, api: Any) -> None:
+    """When someone uncordons a node mid-drain and the reconcile that would restore the cordon is cancelled, the next
+    reconcile should cordon the node again.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:

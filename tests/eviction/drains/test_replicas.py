@@ -21,8 +21,8 @@ from .simulation import GRACE, PODS, Simulation
 async def test_last_ready_pod_waits_for_a_starting_replacement(
     server: Simulation, api: Any, moves_to: Any, seconds: int
 ) -> None:
-    """When `drain` has evicted one of two replicas, it should keep the other running until a replacement is ready, for
-    at most half the drain's timeout. If the replacement is missing or unschedulable, it should wait only a few seconds.
+    """When `drain` has evicted one of two replicas and a replacement pod is starting, it should evict the other replica
+    only once the replacement is ready or half the drain's timeout has passed.
     """
     nodes = server.nodes(2)
     _, last = (server.pod(node, stops_after=1, moves_to=moves_to, terminationGracePeriodSeconds=2) for node in nodes)
@@ -88,8 +88,9 @@ async def test_last_ready_pod_waits_longer_after_many_evictions(server: Simulati
 
 
 async def test_unrelated_eviction_restarts_the_wait_for_a_replacement(server: Simulation, api: Any) -> None:
-    """When `drain` evicts an unrelated pod while waiting for a replacement pod to become ready, it should restart that
-    one-minute wait. Meanwhile, the workload's last ready pod keeps running.
+    """When `drain` keeps a workload's last replica running until a replacement is ready, evicting an unrelated pod
+    should extend how long it waits. Each eviction adds work for kube-controller-manager, which can delay the
+    replacement.
     """
     nodes = server.nodes(3)
     _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])
@@ -100,7 +101,7 @@ async def test_unrelated_eviction_restarts_the_wait_for_a_replacement(server: Si
     assert evicted_at(server, last) == pytest.approx(20 + 0.1 + 62)
 
 
-async def test_ignored_eviction_delays_the_last_replica(server: Simulation, api: Any) -> None:
+async def test_second_replica_waits_if_the_first_keeps_running_after_eviction(server: Simulation, api: Any) -> None:
     """When one of two replicas keeps running after its eviction was accepted, `drain` should wait about one grace
     period before evicting the other. Otherwise both could go down at once.
     """

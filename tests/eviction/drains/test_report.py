@@ -12,8 +12,10 @@ from .simulation import GRACE, PODS, Simulation
 from .test_commands import failing_drain
 
 
-async def test_report_names_finalizers(server: Simulation, api: Any) -> None:
-    """When a terminating pod has finalizers, the report should name them."""
+async def test_drain_error_names_the_finalizers_of_a_stuck_pod(server: Simulation, api: Any) -> None:
+    """When `drain` times out because a pod is stuck in Terminating, the error message should name that pod's
+    finalizers.
+    """
     server.edit(server.pod(*server.nodes(1), stops_after=None), finalizers=["a.test/x", "b.test/y"])
     assert "(terminating, with finalizers a.test/x b.test/y)" in str(await failing_drain(api, "n0", timeout=3))
 

@@ -20,11 +20,11 @@ from .test_commands import failing_drain
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
     ids=["accepted, and the pod is still running", "denied, and the pod is orphaned", "denied without any effect"],
 )
-async def test_new_replica_stays_only_if_the_drain_may_have_caused_it(
+async def test_new_replica_stays_only_if_it_may_replace_an_evicted_pod(
     server: Simulation, api: Any, webhook: str, stays: bool
 ) -> None:
-    """When a new replica that tolerates the cordon appears on a draining node, `drain` should leave it there only if
-    the drain's own eviction request may have caused it. Evicting such replacements would loop forever.
+    """When a new replica that tolerates the cordon lands on a draining node, `drain` should evict it unless it may be
+    the replacement of an evicted pod. Evicting replacements would loop forever.
     """
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
@@ -86,11 +86,11 @@ async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: A
         ({"operator": "Exists", "effect": "NoExecute"}, False),
     ],
 )
-async def test_returning_pod_stays_only_if_it_tolerates_the_cordon(
+async def test_recreated_pod_is_exempt_from_eviction_only_if_it_tolerates_the_cordon(
     server: Simulation, api: Any, toleration: Any, stays: bool
 ) -> None:
-    """When an evicted pod is recreated on the same node, the `Drainer` should leave the new pod there only if it
-    tolerates the `node.kubernetes.io/unschedulable:NoSchedule` taint.
+    """When an evicted pod is recreated on the same node, the drain should exempt the new pod from eviction only if it
+    tolerates the cordon's `node.kubernetes.io/unschedulable:NoSchedule` taint.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=[toleration])
     async with drainer_of(api) as drainer:
@@ -99,9 +99,9 @@ async def test_returning_pod_stays_only_if_it_tolerates_the_cordon(
         assert bool((await drainer.step("n0")).left) is stays
 
 
-async def test_a_strict_drain_waits_for_a_returning_pod(server: Simulation, api: Any) -> None:
-    """When an evicted pod tolerates the cordon, `drain(strict=True)` should wait two more seconds after the node is
-    empty, in case the pod is recreated there.
+async def test_strict_drain_waits_to_see_if_an_evicted_pod_is_recreated(server: Simulation, api: Any) -> None:
+    """When a drain must leave no pod behind (`strict=True`) and has evicted a pod that tolerates the cordon, it should
+    wait two extra seconds in case the pod is recreated on the node.
     """
     server.pod(*server.nodes(1), tolerations=TOLERATES)
     await drain(api, "n0", strict=True)

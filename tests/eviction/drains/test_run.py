@@ -17,7 +17,9 @@ from .test_commands import INTERNAL_ERROR, failing_drain
 
 
 async def test_cancellation_during_the_list_reports_nothing(server: Simulation, api: Any) -> None:
-    """When a drain is cancelled while it lists the pods, it should not report that the node has no pod to evict."""
+    """When a drain is cancelled before its first LIST of pods returns, it should never call `on_progress`, because it
+    does not know yet what is on the node.
+    """
     server.pod(*server.nodes(1))
     server.faults.add(match("list", PODS), faults.NoAnswer(), times=None)
     reports: list[NodeProgress] = []
@@ -26,15 +28,15 @@ async def test_cancellation_during_the_list_reports_nothing(server: Simulation, 
 
 
 async def test_single_node_error_has_no_summary_line(server: Simulation, api: Any) -> None:
-    """When a `drain` of a single node fails, the error should be just one line, such as "n9: the node does not exist",
-    without the summary that several nodes get.
+    """When `drain` is given a single node and fails, the error message should be just one line, such as "n9: the node
+    does not exist", with no summary line.
     """
     assert str(await failing_drain(api, "n9")) == "n9: the node does not exist"
 
 
-async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulation, api: Any) -> None:
-    """When each of two nodes gets a new pod whenever the other is drained, `drain` should revisit finished nodes only
-    three times in total.
+async def test_drain_is_repeated_at_most_three_times_if_new_pods_keep_arriving(server: Simulation, api: Any) -> None:
+    """When new pods keep landing on nodes that `drain` has already emptied, it should go back to evict them only three
+    times in total, instead of looping forever.
     """
     nodes = server.nodes(2)
     server.pod("n1", "db", stops_after=2)
@@ -52,8 +54,8 @@ async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulati
 async def test_failed_strict_drain_is_requeued_until_its_deadline(
     server: Simulation, api: Any, seconds: int, requeue: Requeue
 ) -> None:
-    """When a drain must leave no pod behind (`strict=True`) and an evicted pod is recreated on the node, the drain
-    should report failure. Until its deadline it should also requeue, because the pod may still go away.
+    """When an operator's drain with `strict=True` has failed because an evicted pod was recreated on the node, the
+    drain should be retried until it times out. The new pod may still go away.
     """
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     async with drainer_of(api, strict=True) as drainer:
@@ -124,8 +126,8 @@ async def test_on_cordon_error_stops_the_drain(
 
 
 async def test_strict_drain_evicts_a_late_pod_despite_failed_requests(server: Simulation, api: Any) -> None:
-    """When a drain must leave no pod behind (`strict=True`) and a pod lands on an already drained node, the drain
-    should evict it, even if two GETs of that node fail.
+    """When a new pod lands on an emptied node while a second node is still draining, `drain(strict=True)` should find
+    and evict that pod before returning, despite two transient API errors.
     """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
@@ -161,8 +163,8 @@ async def test_strict_drain_succeeds_if_a_drained_node_is_deleted(server: Simula
 
 
 async def test_empty_node_is_reported_as_drained_if_another_times_out(server: Simulation, api: Any) -> None:
-    """When `drain` times out on one of two nodes, it should still report the other, empty node as drained. This holds
-    even with `strict=True`, which requires a drained node to be safe to switch off.
+    """When `drain` is given an empty node and a node with a stuck pod, it should time out but still report the empty
+    node as drained.
     """
     nodes = server.nodes(2)
     server.pod("n1", stops_after=None)

@@ -49,8 +49,8 @@ async def test_drain_tries_the_next_pod_of_a_pdb_after_five_seconds_of_errors(se
 
 @pytest.mark.parametrize("outage_seconds", [6, 9, 17])
 async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api: Any, outage_seconds: int) -> None:
-    """When the eviction API recovers from an outage and a PDB allows only one disruption, `drain` should evict the pod
-    on the node that the caller listed first.
+    """When pods on two nodes compete for a PDB's only allowed disruption, `drain` should give it to the node that the
+    caller listed first, even after an outage of the eviction API.
     """
     nodes = server.nodes(2)
     server.budget("web", 1, replaced_after=None)
@@ -63,7 +63,7 @@ async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api
 
 async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server: Simulation, api: Any) -> None:
     """When a pod's first eviction gets a 500, `drain` should retry after 1 s, even if its PDB allows no disruptions.
-    With KubeVirt, for example, the eviction request itself starts a live migration.
+    The failed request may never have reached a webhook that would migrate the pod.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
@@ -72,9 +72,9 @@ async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server
     assert server.asked[0][0] == 1
 
 
-async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) -> None:
-    """When `drain` sends an eviction every 30 s to check whether a PDB still blocks, and one gets a 500, it should
-    still wait the full 30 s before the next.
+async def test_500_does_not_speed_up_the_retries_of_a_pdb_blocked_eviction(server: Simulation, api: Any) -> None:
+    """When `drain` is trying a PDB-blocked eviction every 30 s and an attempt gets a 500, the next attempt should still
+    come 30 s later.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
@@ -84,9 +84,9 @@ async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) 
     assert times_of(server, EVICTION) == [30, 60]
 
 
-async def test_remaining_pods_are_evicted_once_a_periodic_attempt_succeeds(server: Simulation, api: Any) -> None:
-    """When a PDB stops blocking but the watch event is lost, `drain` should still evict all of the PDB's pods after 30
-    s. It tries one eviction every 30 s in case its cached PDB is stale.
+async def test_pods_are_evicted_even_if_the_pdb_watch_event_is_lost(server: Simulation, api: Any) -> None:
+    """When a PDB stops blocking but the watch event is lost, `drain` should find out at its next scheduled eviction
+    attempt, and then evict all the remaining pods at once.
     """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
@@ -210,8 +210,8 @@ async def test_failed_node_does_not_delay_another_node_under_the_same_pdb(server
 
 
 async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any) -> None:
-    """When a new pod appears mid-drain under a PDB that can never allow a disruption, `drain` should promptly try to
-    evict it once. The request itself may make a webhook migrate the pod.
+    """When a pod appears mid-drain under a permanently blocking PDB, `drain` should still promptly request its eviction
+    once. Some operators, such as KubeVirt, take even a rejected eviction as the signal to move a pod.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -223,8 +223,8 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
 async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_first(
     server: Simulation, api: Any
 ) -> None:
-    """When `drain` is given two nodes, it should evict the second node's PDB-protected pod as soon as it has seen that
-    the first node has no pod competing for that PDB.
+    """When `drain` is given two nodes and finds that their pods share no PDB, it should evict the second node's pod at
+    once, without waiting for the first node to be drained.
     """
     nodes = server.nodes(2)
     server.budget("web", 1)

@@ -27,7 +27,7 @@ async def test_only_the_api_servers_404_means_a_deleted_claim(server: Simulation
     assert (server.elapsed, "cannot tell the volumes" in node.problem) == ((5, False) if deleted else (0, True))
 
 
-async def test_volume_of_a_returned_pod_is_not_awaited(server: Simulation, api: Any) -> None:
+async def test_drain_does_not_wait_for_the_volume_of_a_pod_recreated_on_the_node(server: Simulation, api: Any) -> None:
     """When an evicted pod is recreated on the same node with the same PVC, `drain` should not wait for that volume to
     detach.
     """

@@ -25,8 +25,8 @@ UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 async def test_watched_node_is_still_read_periodically(
     server: Simulation, api: Any, watches: str, reads: list[int]
 ) -> None:
-    """When a pod terminates slowly, `drain` should GET the node every 30 s in case its watches have missed something.
-    If the watches deliver no event at all, the first such GET should come after 5 s.
+    """When `drain` is watching a pod that takes long to terminate, it should also poll the API server every 30 s, in
+    case a watch event was lost.
     """
     server.pod(*server.nodes(1), stops_after=70)
     if watches == "silent":
@@ -75,9 +75,9 @@ async def test_pods_are_not_polled_while_a_pdb_blocks_their_eviction(server: Sim
         assert (await drainer.step("n0")).requeue == Requeue.after(30)
 
 
-async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> None:
-    """When the LIST of PDBs takes seven seconds and the first attempt times out, `drain` should allow the second
-    attempt more time, so that the PDB watch starts.
+async def test_timed_out_pdb_list_is_retried_with_a_longer_timeout(server: Simulation, api: Any) -> None:
+    """When `drain` starts an informer for PDBs and the initial LIST times out on a slow API server, it should retry
+    with a longer timeout so that the informer can sync.
     """
     server.pod(*server.nodes(1), stops_after=90)
     server.faults.add(match("list", BUDGETS), faults.Delay(7), times=2)
@@ -86,8 +86,8 @@ async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> Non
 
 
 async def test_periodic_read_notices_that_an_invalid_pod_left(server: Simulation, api: Any) -> None:
-    """When an undecodable pod leaves a node and the watch event is lost, the `Drainer` should notice by polling after
-    30 s. The node's reported state should then change from failed to drained.
+    """When an operator's drain has failed on a pod that cannot be decoded, and that pod leaves the node without a watch
+    event, the drain should succeed at its next poll, 30 s later.
     """
     pod = server.pod(*server.nodes(1))
     damage(server, pod)
@@ -119,7 +119,9 @@ async def test_many_nodes_share_one_pod_watch(
 
 
 async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:
-    """When RBAC forbids watching nodes, `drain` should poll the node instead, and revert an uncordon within a second."""
+    """When RBAC forbids watching nodes and another client uncordons a node mid-drain, `drain` should notice by polling
+    and cordon the node again within a second.
+    """
     server.pod(*server.nodes(1), stops_after=9)
     server.forbid(NODES, "watch")
     server.later(2.5, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
