@@ -135,7 +135,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of PodDisruptionBudgets that are blocking a drain, plus the pods that are blocked for another reason. If your program calls evict_node() directly, it counts blocked nodes instead.",
+            "The number of rejected evictions that are waiting for a retry. Evictions that are retried together, such as those that one PodDisruptionBudget blocks in a drain, count as one.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

@@ -116,8 +116,8 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--dry-run",
-        "change nothing, and print which pods would be evicted and what would block the drain. Also accepts =client "
-        "or =server; see 'dry runs' below",
+        "change nothing, and print which pods would be evicted and what would block the drain. This is the same as "
+        "--dry-run=client. Use --dry-run=server to also exit with 1 if a PodDisruptionBudget would block it permanently",
         default="",
         values=_DRY_RUNS,
     )
@@ -166,14 +166,14 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         group,
         "--keep-one-ready",
         "if a workload runs on several of the drained nodes, wait for a ready replacement before evicting its last "
-        "ready pod. The wait ends after about a minute without progress",
+        "ready pod. If no replacement is ready about a minute after the other evictions, the pod is evicted anyway",
         default=True,
     )
     _switch(
         group,
         "--critical-last",
-        "evict system-cluster-critical and system-node-critical pods after the node's other pods. They stop waiting "
-        "if those pods cannot be evicted, or when half of --timeout has passed",
+        "evict system-cluster-critical and system-node-critical pods last. Critical pods are evicted earlier if the "
+        "node's other pods are stuck, or once half of --timeout has passed",
         default=True,
     )
     add(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+import textwrap
 from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
@@ -34,6 +35,15 @@ _WATCH_CODES = """exit codes:
   0    the time given with --seconds has elapsed, even if the watch is failing
   2    the arguments are invalid, or the resource could not be listed
   130  interrupted by Ctrl-C"""
+_TYPES = textwrap.fill(", ".join(KINDS), width=78, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)
+_CHECKS = f"""types for --check:
+{_TYPES}
+
+  enum:FIELD      the value must be one of those given with --allow
+  required:FIELD  the field must be present
+  absent:FIELD    the field must not be present
+
+  To check every item of a list, write [*], as in integer:spec.ports[*].port."""
 _SCAN = """examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
   %(prog)s nodepools -A --check duration:spec.nodeDrainTimeout
@@ -80,7 +90,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "scan",
         description="List each invalid object with its field, the value, the reason and a kubectl\n"
         "command that fixes it. The scan itself changes nothing.",
-        epilog=f"{_SCAN}\n\n{_CODES}",
+        epilog=f"{_CHECKS}\n\n{_SCAN}\n\n{_CODES}",
         formatter_class=raw,
     )
     _target(scan, resource="?")
@@ -115,7 +125,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "watch",
         description="Watch a resource. Print its changes, the objects that become invalid or recover,\n"
         "and the health of the connection.",
-        epilog=_WATCH_CODES,
+        epilog=f"{_CHECKS}\n\n{_WATCH_CODES}",
         formatter_class=raw,
     )
     _target(watch)
@@ -153,9 +163,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         type=lambda text: [text],  # `_Allow` appends to this list, and `parse` turns it into a check.
         default=[],
         metavar="TYPE:FIELD",
-        help="report the objects whose FIELD is not a valid TYPE, as in duration:spec.timeout or "
-        f"integer:spec.ports[*].port. Can be repeated. The types are: {', '.join(KINDS)}. For enum, list the values "
-        "with --allow. required reports a missing field, and absent reports a field that is present",
+        help="validate a field of each object. For example, duration:spec.timeout reports the objects whose "
+        "spec.timeout is not a valid duration. Can be repeated. All types are listed below",
     )
     command.add_argument(
         "--allow",

@@ -170,7 +170,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Counter(
                 "informer_writes",
-                "Writes that reconciles requested, by outcome: sent (succeeded), refused (failed for any reason, including a timeout or network error), or skipped (not needed, because it would change nothing).",
+                "API writes that reconciles requested. The outcome is sent if the write succeeded, refused if it failed, and skipped if it would have changed nothing.",
                 ["manager", "resource", "verb", "outcome"],
                 registry=registry,
             ),
