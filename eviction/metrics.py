@@ -57,7 +57,7 @@ class EvictionMetrics:
         )
         self._throttled = Counter(
             "eviction_throttled",
-            "The number of times that this process postponed evicting a node's pods, for example to back off after a rejected eviction.",
+            "Increases by 1 each time this process checks a node and postpones its evictions, for example to back off after a rejected eviction.",
             ["reason"],
             registry=registry,
         )
@@ -135,7 +135,7 @@ class _Gauges:
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of rejected evictions that are waiting for a retry. Evictions that are retried together, such as those that one PodDisruptionBudget blocks in a drain, count as one.",
+            "The number of groups of pods (keys) that are waiting to retry a rejected eviction. For example, in a drain, all the pods that one PodDisruptionBudget blocks are one group.",
             value=len(keys),
         )
         yield GaugeMetricFamily(

@@ -116,8 +116,8 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--dry-run",
-        "change nothing, and print which pods would be evicted and what would block the drain. This is the same as "
-        "--dry-run=client. Use --dry-run=server to also exit with 1 if a PodDisruptionBudget would block it permanently",
+        "change nothing, and print which pods would be evicted and what would block the drain. The evictions are sent to "
+        "the API server as dry runs. --dry-run=client and --dry-run=server differ in when they fail, as described below",
         default="",
         values=_DRY_RUNS,
     )
@@ -151,7 +151,7 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--strict",
-        "fail, instead of only warning, if the node may not be empty after the drain. This happens if a volume is "
+        "fail, instead of only warning, if powering the node off could be unsafe. This happens if a volume is "
         "still attached, a replacement pod was scheduled onto the node, or the kubelet has not confirmed that a pod "
         "stopped",
     )
@@ -166,14 +166,14 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         group,
         "--keep-one-ready",
         "if a workload runs on several of the drained nodes, wait for a ready replacement before evicting its last "
-        "ready pod. If no replacement is ready about a minute after the other evictions, the pod is evicted anyway",
+        "ready pod. If no replacement is ready about a minute after the drain's latest eviction, the pod is evicted anyway",
         default=True,
     )
     _switch(
         group,
         "--critical-last",
-        "evict system-cluster-critical and system-node-critical pods last. Critical pods are evicted earlier if the "
-        "node's other pods are stuck, or once half of --timeout has passed",
+        "evict system-cluster-critical and system-node-critical pods after the node's other pods, unless those "
+        "cannot be evicted or take more than half of --timeout",
         default=True,
     )
     add(

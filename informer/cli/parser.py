@@ -170,8 +170,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "--allow",
         action=_Allow,
         metavar="WORDS",
-        help="comma-separated values that the preceding --check accepts. For example, --check duration:spec.ttl "
-        "--allow Never accepts any duration and the word Never. For an enum check, list all valid values",
+        help="extra values, separated by commas, that the preceding --check should accept. For example, "
+        "--check duration:spec.ttl --allow Never accepts any duration and also the word Never",
     )
     schemas = command.add_mutually_exclusive_group()
     schemas.add_argument(

@@ -170,7 +170,7 @@ def families_of(registry: CollectorRegistry) -> _Families:
             ),
             Counter(
                 "informer_writes",
-                "API writes that reconciles requested. The outcome is sent if the write succeeded, refused if it failed, and skipped if it would have changed nothing.",
+                "API writes that reconciles requested. The outcome label is sent if the write succeeded, refused if it failed or timed out, and skipped if it would have changed nothing.",
                 ["manager", "resource", "verb", "outcome"],
                 registry=registry,
             ),
