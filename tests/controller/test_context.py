@@ -12,10 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
-from informer.controller import Backoff, Condition, Context, Manager
+from informer.controller import Condition, Context, Manager
 from informer.controller.writes.noop.merge_patch import is_noop
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config_map, once, operating, website, writes
+from tests.controller.writes.test_no_write_is_lost import holding_events
 
 
 async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:
@@ -437,7 +438,13 @@ async def test_next_reconcile_sees_a_write_made_with_another_client(server: Fake
         if len(seen) == 1:
             context.wrote(WEBSITES, server.patch(WEBSITES, "a", {"spec": {"n": 1}}, namespace="shop"))
 
-    async with operating(server, write, backoff=Backoff(initial=0.001)):
+    flowing = holding_events(server)
+    async with operating(server, write) as (_, controller):
+        await asyncio.sleep(1)
+        controller.add("shop/a")
+        await asyncio.sleep(1)
+        assert seen == [0]
+        flowing.set()
         await asyncio.sleep(5)
     assert seen == [0, 1]
 

@@ -246,7 +246,7 @@ def test_invalid_minimum_or_maximum_requeue_delay_is_rejected(bounds: dict[str, 
     """When a caller configures an invalid minimum or maximum requeue delay, as in `PassResults(floor=-1)`, the
     constructor should raise a ValueError that names the argument.
     """
-    with pytest.raises(ValueError, match=r"floor|ceiling"):
+    with pytest.raises(ValueError, match=next(iter(bounds))):
         PassResults(**bounds)
 
 

@@ -73,7 +73,7 @@ async def test_short_watch_timeout_detects_silence_sooner(world: World) -> None:
     server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL))
     async with world.follow(options=InformerOptions(watch_timeout=20.0)) as follower:
         server.create(WIDGETS, widget_json("b", ""))
-        await world.until(75)  # twice the option, and 30 s
+        await world.until(72)  # twice the option, and 30 s
         assert follower.store == ["a", "b"]
 
 
