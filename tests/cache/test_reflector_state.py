@@ -349,8 +349,8 @@ def test_watch_is_retried_if_the_list_fails_too() -> None:
 
 @pytest.mark.parametrize("progress", ["moved", "late", "clean"])
 def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None:
-    """When two watches fail and the next one works, the reflector should reset its failure count. It relists only after
-    three watches in a row have failed.
+    """When two watches break and the next one works, the reflector should reset its count of broken watches. It should
+    then take three more in a row, not one, to cause a relist.
     """
     state = synced()
     for _ in range(2):

@@ -159,8 +159,8 @@ KOTLIN = (
 async def test_objects_without_the_missing_field_are_listed_as_possible_causes(
     server: FakeApiServer, cli: Cli, valid: int, placement: Any
 ) -> None:
-    """When a user asks the CLI which object caused a controller's error about a missing field, the CLI should list
-    every object in which that field is absent or null as a possible cause.
+    """When a user asks the CLI which object caused a controller's error about a missing `spec.placement.zones`, the CLI
+    should list as possible causes the objects that have a `spec.placement` in which `zones` is absent or null.
     """
     for number in range(valid):
         create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})

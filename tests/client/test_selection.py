@@ -222,11 +222,12 @@ MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"
         pytest.param({"filter_labels": False}, [page(A, HAS)], [result("b", q="y")], "a b has", id="switched off"),
     ],
 )
-async def test_results_are_kept_if_none_has_the_selected_label(
+async def test_objects_are_kept_if_no_listed_object_has_the_selected_label(
     options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
 ) -> None:
-    """When an informer selects `q=x` and none of the returned objects has a `q` label, the informer should cache them
-    anyway. Some aggregated API servers use the label selector to carry search parameters.
+    """When an informer selects `q=x` and a LIST returns only objects without a `q` label, the informer should by
+    default cache them, because some aggregated APIs treat selectors as search parameters. Once any object has that
+    label, the informer should drop those that lack it.
     """
     options = {"label_selector": "q=x"} | options
     settings = InformerOptions(initial_list="stream" if options.pop("stream", False) else "list")

@@ -474,8 +474,8 @@ async def test_concurrent_calls_for_one_node_evict_each_pod_once(api: FakeApi, t
 async def test_pod_with_two_pdbs_does_not_delay_the_retry_of_another_pod(
     api: FakeApi, throttle: EvictionThrottle
 ) -> None:
-    """When two evictions on a node fail with different retry delays, `evict_node` should return the shorter delay. An
-    ordinary PDB rejection is retried after 30 s, and a pod with two PDBs after 300 s.
+    """When a PDB blocks one pod's eviction and another pod on the node matches two PDBs, `evict_node` should ask for a
+    retry after the usual 30 s. On its own, the pod with two PDBs is retried only after 300 s.
     """
     api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)

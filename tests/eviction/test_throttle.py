@@ -930,7 +930,8 @@ def test_ending_the_backoff_of_an_unknown_or_busy_node_is_a_no_op(throttle: Evic
 )
 def test_early_retry_still_waits_for_retry_after(throttle, rejections, expected) -> None:
     """When an eviction is rejected with `Retry-After: 20`, its retry should wait 20 s, even if the caller requests an
-    early retry with `EvictionThrottle.release`.
+    early retry with `EvictionThrottle.release`. A 403's Retry-After is ignored if a PDB blocks another eviction in the
+    same attempt.
     """
     for key, ordered in enumerate(itertools.permutations(rejections)):
         with take(throttle, key) as permit:

@@ -204,8 +204,10 @@ def test_exit_exceptions_propagate_from_a_handler(kind: type[BaseException], cap
     gc.collect()
 
 
-async def test_no_handler_can_change_what_others_see(world: World) -> None:
-    """When a handler tries to modify an object, the cache and other handlers should still see the original."""
+async def test_handler_cannot_modify_a_cached_kube_object(world: World) -> None:
+    """When a handler tries to modify a `KubeObject`, the informer's default object type, the cache and other handlers
+    should still see the original.
+    """
     world.on_list(list_json("1", [widget_json("a", "1", spec={"tier": "true"})]))
     world.on_watch([Wait(1), watch_line("MODIFIED", widget_json("a", "2", spec={"tier": "true"})), End.STALL])
     seen: list[str] = []

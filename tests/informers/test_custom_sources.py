@@ -87,8 +87,8 @@ async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> 
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
 async def test_lister_watcher_that_returns_dicts_causes_a_type_error(item: object) -> None:
-    """When a custom ListerWatcher returns plain dicts instead of `KubeObject` instances from a list or watch, the
-    library should raise a TypeError that names the classes to use.
+    """When a custom ListerWatcher returns plain dicts instead of `KubeObject` instances, the validating wrapper
+    `DegradedListerWatcher` should raise a TypeError that names the classes to use.
     """
     wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
     with pytest.raises(TypeError, match=r"dict, which.*ListWatch.*KubeObject"):

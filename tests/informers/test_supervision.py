@@ -148,9 +148,9 @@ TASKS = {
 
 
 @pytest.mark.parametrize("task", TASKS)
-async def test_cancelling_an_internal_task_fails_the_informer(task: str):
-    """When outside code cancels one of an informer's background tasks, the informer should stop with an InformerError
-    that mentions the cancellation.
+async def test_cancelling_an_essential_task_fails_the_informer(task: str):
+    """When outside code cancels a background task that an informer depends on, such as its reflector, the informer
+    should stop with an InformerError that mentions the cancellation.
     """
     harness = Harness()
     async with expect_failure(harness.informer) as error:

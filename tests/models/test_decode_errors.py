@@ -288,9 +288,10 @@ def test_no_kubectl_patch_is_suggested_if_only_the_spec_is_decoded(library, only
 
 
 @pytest.mark.parametrize(("others", "expected_calls"), [({}, 1), ({"spec": {"size": 1}}, 2)])
-def test_locating_an_invalid_field_reruns_the_decoder_at_most_once(others, expected_calls):
-    """When the library reruns a user's decoder on a modified object to locate an invalid field, it should do so only
-    once. The modified object should stay invalid, so that user code never accepts made-up data.
+def test_invalid_top_level_field_reruns_the_decoder_at_most_once(others, expected_calls):
+    """When a user's decoder rejects a top-level field, the library should rerun it on a modified object at most once,
+    to rule out a nested field of the same name. That object should stay invalid, so that the decoder does not accept
+    made-up data.
     """
     model = msgspec.defstruct("Sized", [("size", int, 0)])
     calls, decoded = [], []

@@ -290,9 +290,9 @@ class Plain:
         ({"it": (Annotated[int, seen], 0), "wait": (timedelta | None, None)}, False),
     ],
 )
-def test_dataclass_using_pydantic_features_is_decoded_by_pydantic(fields, by_pydantic):
-    """When a pydantic dataclass uses a pydantic-specific feature such as an alias, this library should let pydantic
-    decode it. The test can tell because pydantic matches field names case-sensitively, and this library does not.
+def test_dataclass_is_decoded_by_pydantic_depending_on_its_fields(fields, by_pydantic):
+    """When a pydantic dataclass has an alias, this library should let pydantic decode it. The same goes for a
+    validator, unless the class needs this library's rules for a snake_case name or a timedelta.
     """
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")

@@ -62,8 +62,8 @@ async def test_none_clears_the_field_of_an_item(server, library):
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
 async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(server, library, stored):
-    """When a patch adds a list item with a field left at its default None, `Context.patch` should send null if the item
-    is an attrs instance, but omit the field if it is a pydantic model.
+    """When a controller that reads untyped objects adds a list item with a field left at its default None,
+    `Context.patch` should send null if the item is an attrs instance, but omit the field if it is a pydantic model.
     """
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
@@ -71,8 +71,8 @@ async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(se
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When a reconciler builds a patch from a class with the default `ready=False`, a status patch should write that
-    default. A spec patch should not, because the spec belongs to the user.
+    """When an object has no `ready` field and a reconciler builds a patch from a class with the default `ready=False`,
+    a status patch should add that default. A spec patch should not, because the spec belongs to the user.
     """
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))

@@ -157,8 +157,9 @@ async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[t
 
 
 async def test_generated_crd_rules_reject_objects_that_fail_client_side_checks(core: Cluster, printed: Any) -> None:
-    """When `kube-informer scan --print-rules` generates CRD validation rules from client-side checks such as "this
-    field must be a duration", the rules should reject exactly the objects that fail those checks.
+    """When `kube-informer scan --print-rules` turns client-side checks such as "this field must be a duration" into CRD
+    validation rules, each rule should reject the same values as its check. A field that cannot have a rule, such as an
+    unbounded list, should get a note instead.
     """
     resource = await core.widgets(schema=SCHEMA)
     rules = await printed(core, resource, *CHECKS)

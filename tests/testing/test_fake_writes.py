@@ -78,7 +78,7 @@ async def test_invalid_create_is_rejected(
     server: FakeApiServer, http: Http, body: object, status: int, reason: str, message: str
 ):
     """When a create request is invalid, for example because of malformed JSON or a duplicate name, the fake API server
-    should return a real server's error and store nothing.
+    should return the same status code and reason as a real server, and store nothing.
     """
     server.create(WIDGETS, widget("a"))
     before = server.resource_version
@@ -194,9 +194,9 @@ async def test_invalid_update_is_rejected(
     assert message in answer["message"]
 
 
-async def test_built_in_kinds_update_unconditionally(server: FakeApiServer, http: Http):
-    """When a PUT updates an object of a built-in kind, such as a pod, without a resourceVersion, the fake API server
-    should accept the update.
+async def test_put_of_a_pod_needs_no_resource_version(server: FakeApiServer, http: Http):
+    """When a client replaces a pod with a PUT that has no `resourceVersion`, the fake API server should accept the
+    update.
     """
     server.create(PODS, {"metadata": {"name": "p"}})
     status, body = await http("PUT", "/api/v1/namespaces/default/pods/p", {"metadata": {"name": "p"}, "spec": {"x": 1}})
@@ -596,8 +596,8 @@ async def test_guessed_kind_accepts_any_capitalization(
     "content", [{"stringData": "a"}, {"stringData": {"a": 1}}, {"stringData": {"a": ""}, "data": "a"}]
 )
 def test_malformed_secret_is_rejected(content: dict):
-    """When a Secret's `data` or `stringData` is not a map of strings, the fake API server should reject the Secret with
-    400.
+    """When a Secret's `stringData` is not a map of strings, or cannot be merged into `data` because `data` is not a
+    map, the fake API server should reject the Secret with 400.
     """
     secrets = Resource.parse("secrets.v1")
     with pytest.raises(StatusError, match="400"):

@@ -75,8 +75,8 @@ async def test_polling_detects_creation_and_deletion() -> None:
 
 
 async def test_polling_adapts_to_revoked_and_granted_permissions() -> None:
-    """When `wait_for` polls because RBAC forbids `watch`, it should switch to watching once that permission is granted.
-    If it loses `list` permission instead, it should raise an error that mentions the 403.
+    """When `wait_for` polls because RBAC forbids `watch`, and then loses `list` too, it should keep retrying and start
+    watching once both verbs are granted. If it times out first, it should raise an error that mentions the 403.
     """
     async with serving_a_job() as (server, api):
         server.forbid(JOBS, "watch")

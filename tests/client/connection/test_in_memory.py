@@ -238,8 +238,9 @@ async def test_invalid_content_is_rejected_without_a_fallback(
 
 @pytest.mark.real_time
 async def test_relative_exec_command_starts_at_the_working_directory(home: Path) -> None:
-    """When an in-memory kubeconfig has an exec credential plugin whose command starts with `./`, `connect_from_data`
-    should run that file from the working directory, not a program of the same name in PATH.
+    """When an in-memory kubeconfig has an exec credential plugin whose command starts with `./`,
+    `connect_from_data(..., allow_exec=True)` should run that file from the working directory, not a program of the same
+    name in PATH.
     """
     plugin = Plugin(home / "plugin", token="s3cret")
     (home / "false").write_text('#!/bin/sh\nexec sh "$@"\n')

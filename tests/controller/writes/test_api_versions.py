@@ -96,8 +96,8 @@ async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
 
 
 async def test_field_that_cannot_be_removed_stays_with_its_previous_manager(server, caplog):
-    """When `Context.apply` is asked to clean up a previous field manager's fields, a field that survives because of a
-    server-side default should stay with that manager, and one warning should be logged.
+    """When `Context.apply` is asked to clean up fields that a previous field manager wrote in an older API version, a
+    field that survives because of a server-side default should stay with that manager. One warning should be logged.
     """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
@@ -175,8 +175,8 @@ async def test_ownership_transfer_is_kept_if_only_the_apply_response_is_lost(ser
 
 
 async def test_failed_managed_fields_patch_is_not_followed_by_another(server):
-    """When `Context.apply` patches managedFields to take over another field manager's fields and gets a 500, it should
-    raise the error and send no further managedFields patch.
+    """When `Context.apply` patches managedFields to take over another field manager's fields, and that patch gets a 500
+    without taking effect, the call should raise the error and send no rollback patch.
     """
     create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
@@ -270,7 +270,7 @@ async def test_apply_reports_why_it_could_not_repair_managed_fields(server, answ
 
 
 @pytest.mark.parametrize("answer", [CONFLICT, FORBIDDEN])
-async def test_rejected_repair_is_retried_only_after_a_conflict(server, answer):
+async def test_apply_is_retried_if_the_repair_gets_a_409_but_not_a_403(server, answer):
     """When an apply fails because managedFields refers to a removed API version, `Context.apply` should send a patch to
     fix managedFields. It should retry the apply if that patch gets a 409, but raise if it gets a 403.
     """

@@ -770,8 +770,9 @@ async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(serv
 
 
 async def test_empty_apply_to_another_clients_object_is_allowed(server):
-    """When an operator applies an empty manifest to give up its fields in another client's ConfigMap, the apply should
-    succeed even with `adopt=False`, which normally forbids writing to other clients' objects.
+    """When an operator withdraws its fields from another client's ConfigMap by applying a name-only manifest with
+    `shared=True`, the apply should succeed even with `adopt=False`, which normally forbids writing to other clients'
+    objects.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:

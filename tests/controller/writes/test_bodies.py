@@ -229,9 +229,9 @@ NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
     ],
 )
 async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call, value, stored, warning, caplog):
-    """When `Context.apply` or `Context.patch_status` is given a value that Go programs cannot parse, such as a naive
-    datetime, it should still send the value for backward compatibility. One warning should name the field and the
-    problem.
+    """When `Context.apply` is given a value that Go programs cannot parse, such as a timedelta, it should still send
+    the write and log one warning that names the field. `Context.patch_status` should do the same for a datetime without
+    a time zone.
     """
     assert await write(server, call, value, times=3) == stored
     (text,) = warnings(caplog)

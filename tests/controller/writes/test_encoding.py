@@ -95,8 +95,9 @@ async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(s
 
 
 async def test_empty_finalizers_are_written_only_in_top_level_metadata(server):
-    """When a patch uses the typed `Metadata` class for both an object and its pod template, an empty `finalizers`
-    attribute should clear the object's finalizers, but be left out of the template.
+    """When a reconcile patches an object with a copy of that object's typed `Metadata` in which `finalizers` is
+    emptied, the finalizers should be removed. The empty `finalizers` of a pod template in the same patch should not be
+    written.
     """
     create(server, {}, finalizers=["a.test/f"])
 
@@ -140,9 +141,9 @@ async def test_explicit_json_key_is_never_respelled(server):
 
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
-async def test_spec_none_removes_the_spec_only_if_set_on_the_reconciled_object(server, case):
-    """When a reconcile sets `spec=None` on the attrs object that it received and passes that to `Context.patch`, the
-    spec should be removed. In an object built from scratch, None should mean "leave unchanged".
+async def test_spec_none_removes_the_spec_only_in_the_reconciled_object_or_a_copy(server, case):
+    """When `Context.patch` is given an attrs object with `spec=None`, it should remove the spec only if that is the
+    object that the reconcile received, or one with the same UID. Otherwise None should mean "leave unchanged".
     """
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -205,7 +206,8 @@ async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, targ
 
 async def test_key_spelling_is_not_learned_from_another_custom_object(server):
     """When `Context.apply` writes an attrs attribute `max_replicas`, it should use the JSON key `maxReplicas`, even if
-    the same class has parsed an unrelated object that spells the key `MaxReplicas`.
+    another object of the reconciled kind spells the key `MaxReplicas`. One user's typo must not spread to other
+    objects.
     """
     create(server, {})
     server.create(WEBSITES, website("b", MaxReplicas="9"))
@@ -401,8 +403,9 @@ async def test_cleanup_of_an_invalid_object_writes_attributes_in_camel_case(serv
 
 
 async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaults(server):
-    """When a reconcile updates a ConfigMap outside its own namespace by applying an attrs object as the data,
-    `Context.apply` should write the changed value without adding the class's default values.
+    """When a ConfigMap in another namespace is cached as an attrs object, and a reconcile applies an edited copy that
+    includes the ConfigMap's UID, `Context.apply` should write the changed value without adding the class's default
+    values.
     """
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})

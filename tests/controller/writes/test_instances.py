@@ -288,8 +288,8 @@ async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplo
 
 @each_library
 async def test_patch_warns_if_replacing_a_list_loses_fields(server, library, caplog):
-    """When `Context.patch` replaces a list of containers with instances of a class that has no `args` field, it should
-    warn that the existing container's args are lost.
+    """When `Context.patch` replaces a list of containers with instances of a class that has no `args` field and was not
+    used to read the object, it should warn that the existing container's args are lost.
     """
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")

@@ -143,9 +143,9 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
 
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
-async def test_failure_to_set_an_owner_reference_does_not_block_finalizer_removal(server, parent, caplog, meanwhile):
-    """When a controller creates a ConfigMap while finalizing a custom resource, and a follow-up request to add the
-    ConfigMap's owner reference fails, the custom resource's finalizer should still be removed.
+async def test_forbidden_owner_reference_does_not_block_finalizer_removal(server, parent, caplog, meanwhile):
+    """When a controller creates a ConfigMap while finalizing a custom resource, and then gets a 403 adding the
+    ConfigMap's owner reference, it should still remove its finalizer. After a 500, it should retry the request first.
     """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []

@@ -187,8 +187,8 @@ async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, capl
 
 
 async def test_desired_pod_count_is_reached_with_one_create_per_reconcile(server):
-    """When a controller wants ten pods and creates only one per reconcile, it should reach ten and keep replacing
-    deleted pods, without the library throttling it as a runaway loop.
+    """When a controller wants ten pods and creates only one per reconcile, it should eventually reach ten and keep
+    replacing deleted pods, even though the library slows down repeated creates.
     """
     server.add_resource(PODS)
     server.create(WEBSITES, website())

@@ -62,9 +62,9 @@ async def test_status_patch_writes_only_what_changed_since_the_last_get(server):
 
 
 @pytest.mark.parametrize(("model", "edit"), [(Site, {"limit": 7, "weight": 7}), (OptionalSite, {"limit": 7})])
-async def test_class_defaults_do_not_overwrite_a_status_set_by_another_client(server, model, edit):
-    """When a reconcile reads an object without a status and another client then sets one, patching the status with an
-    instance of a typed class should not overwrite that client's fields with the class's defaults.
+async def test_default_of_none_does_not_remove_another_clients_status_field(server, model, edit):
+    """When a reconcile reads an object without a status and another client then sets `status.limit`, patching the
+    status with an attrs instance whose `limit` defaults to None should keep that client's value.
     """
 
     async def act(site, context):

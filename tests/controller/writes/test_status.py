@@ -177,8 +177,8 @@ both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object
 @with_and_without_a_model
 @both_methods
 async def test_replacing_the_status_resets_fields_left_at_their_defaults(server, caplog, library, typed, through):
-    """When a reconcile replaces the status with `Status(phase="Failed")`, the class's other fields should not keep
-    their stored values. For example, `ready` should be reset to its default with pydantic, and removed with msgspec.
+    """When a reconcile replaces the status with `Status(phase="Failed")`, a stored `ready: true` should be reset to its
+    default if `Status` is a pydantic model, and removed if it is a msgspec Struct with `omit_defaults`.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
@@ -192,8 +192,9 @@ async def test_replacing_the_status_resets_fields_left_at_their_defaults(server,
 @with_and_without_a_model
 @both_methods
 async def test_status_patch_warns_that_unset_fields_keep_their_stored_values(server, caplog, library, typed, through):
-    """When a reconcile patches the status with `Status(phase="Failed")`, a stored `ready: true` should remain, because
-    unset fields are not sent. The library should warn, since the caller may expect the class's default of False.
+    """When a reconcile patches the status with a model that omits unset fields, as pydantic does, and leaves `ready`
+    unset, a stored `ready: true` should remain. The library should warn, since the caller may expect the default of
+    False.
     """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)

@@ -163,8 +163,8 @@ async def test_disruption_taken_by_another_client_does_not_delay_the_retry(serve
 
 
 async def test_next_eviction_is_tried_30_seconds_after_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
-    """When an eviction uses up a PDB's only allowed disruption, `drain` should wait its full retry interval, 30 s by
-    default, before trying to evict the PDB's next pod.
+    """When an eviction uses up a PDB's only allowed disruption and the PDB then keeps blocking, `drain` should wait its
+    full retry interval, 30 s by default, before trying to evict the PDB's next pod.
     """
     block(server)
     for node in server.nodes(1) * 2:
@@ -212,8 +212,8 @@ async def test_report_keeps_the_first_error_message(server: Simulation, api: Any
 
 
 async def test_gauge_counts_failed_evictions_once_per_pdb(server: Simulation, api: Any) -> None:
-    """When evictions fail for three pods that belong to two PDBs, the Prometheus gauge for blocked evictions should be
-    2, because pods under the same PDB count only once.
+    """When evictions get a 500 for three pods on one node that belong to two PDBs, the Prometheus gauge for blocked
+    evictions should be 2, because a node's pods under the same PDB count only once.
     """
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -441,8 +441,8 @@ async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server
 
 
 async def test_malformed_pod_is_evicted_once_it_is_repaired(server: Simulation, api: Any) -> None:
-    """When a pod cannot be decoded at the start of a drain and is repaired a moment later, `drain` should evict it
-    instead of leaving it on the node.
+    """When a pod cannot be decoded, but is repaired while `drain` is still waiting for another pod to terminate,
+    `drain` should evict the repaired pod instead of leaving it on the node.
     """
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -523,7 +523,8 @@ async def test_drain_looks_for_a_replacement_only_after_a_recent_eviction(
     server: Simulation, api: Any, pause: int, lists: int
 ) -> None:
     """When a drain with `keep_one_ready=True` is about to evict a workload's last replica, it should first look for a
-    replacement pod only if another replica was evicted in the past ten minutes.
+    replacement pod only if it remembers evicting another replica. An occasional cleanup forgets evictions older than
+    ten minutes.
     """
     for node in server.nodes(3)[:2]:
         server.pod(node)

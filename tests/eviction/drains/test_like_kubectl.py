@@ -84,8 +84,8 @@ async def test_only_one_new_replica_may_stay_per_evicted_pod(server: Simulation,
 async def test_recreated_pod_stays_until_the_node_is_uncordoned_and_drained_again(
     server: Simulation, api: Any, owner: str
 ) -> None:
-    """When an evicted pod is recreated on the same cordoned node, the drain should leave the new pod alone to avoid an
-    eviction loop. If the node is uncordoned and drained again, that pod should be evicted.
+    """When an evicted pod that tolerates the cordon is recreated on the same node, the drain should leave the new pod
+    alone to avoid an eviction loop. If the node is uncordoned and drained again, that pod should be evicted.
     """
     server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
     async with InformerFactory(api) as factory:

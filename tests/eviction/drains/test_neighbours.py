@@ -397,8 +397,8 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
 
 
 async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Simulation, api: Any) -> None:
-    """When an operator's drain has evicted all pods before its deadline but a volume stays attached, the drain should
-    wait the full `volume_timeout` for the detach, even past that deadline.
+    """When an operator passes both a deadline and a `volume_timeout` to `Drainer.step`, the drain should wait the full
+    `volume_timeout` for an evicted pod's volume to detach, even past the deadline.
     """
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
@@ -441,8 +441,8 @@ async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When evictions fail, the `eviction_blocked_keys` gauge should count what is waiting for a retry: whole nodes
-    after errors such as 500, but individual pods after webhook denials, which concern one pod each.
+    """When evictions fail, the `eviction_blocked_keys` gauge should count what is waiting for a retry. For example,
+    pods without a PDB count once per node after a 500, but individually after webhook denials.
     """
     for node in server.nodes(2):
         for app in "abc":

@@ -109,8 +109,8 @@ async def test_strict_drain_waits_to_see_if_an_evicted_pod_is_recreated(server: 
 
 
 async def test_recreated_pod_fails_the_drain_after_three_evictions(server: Simulation, api: Any) -> None:
-    """When a controller recreates its pod on the same cordoned node after every eviction, `drain` should fail after
-    exactly three evictions.
+    """When a pod does not tolerate the cordon, yet its controller recreates it on the same node after every eviction,
+    `drain` should fail after exactly three evictions.
     """
     server.pod(*server.nodes(1), comes_back=True)
     await failing_drain(api, "n0")

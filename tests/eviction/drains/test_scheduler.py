@@ -62,8 +62,8 @@ async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api
 
 
 async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server: Simulation, api: Any) -> None:
-    """When a pod's first eviction gets a 500, `drain` should retry after 1 s, even if its PDB allows no disruptions.
-    The failed request may never have reached a webhook that would migrate the pod.
+    """When a pod's PDB can never allow a disruption and the pod's first eviction gets a 500, `drain` should still retry
+    after 1 s. The failed request may never have reached a webhook that would migrate the pod.
     """
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
