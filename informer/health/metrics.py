@@ -67,7 +67,7 @@ _GAUGES: Mapping[str, tuple[str, Callable[[Observed, Health], float]]] = {
         lambda _, health: health.quarantined,
     ),
     "informer_seconds_since_contact": (
-        "The number of seconds since the informer last heard from the API server, for example through a LIST, a watch event or a bookmark. Several minutes are normal if no object changes.",
+        "The number of seconds since the last successful contact with the API server, such as a LIST, a watch event or a bookmark. Several minutes are normal if no object changes.",
         lambda _, health: health.seconds_since_contact,
     ),
     "informer_handler_backlog": (
