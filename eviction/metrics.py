@@ -77,9 +77,9 @@ class EvictionMetrics:
 
     def attempted(self, result: str, seconds: float) -> None:
         """Record one eviction request: its `Outcome` or `RefusalKind`, and its duration in seconds."""
-        self._attempts.labels(str(result)).inc()
         with noting_wrong_type("seconds", seconds, int | float, "a number"):
             self._seconds.observe(seconds)
+        self._attempts.labels(str(result)).inc()
 
     def throttled(self, reason: str) -> None:
         """Record one pass in which the throttle made a node wait, with the `Denied.reason`."""

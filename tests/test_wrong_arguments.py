@@ -289,3 +289,12 @@ async def test_fake_deployment_start_raises_type_error_if_server_is_none():
     """
     with pytest.raises(TypeError, match="server must be a FakeApiServer"):
         await testing.FakeDeployment(None).start(print, [])
+
+
+def test_attempt_with_an_invalid_duration_is_not_counted():
+    """When `EvictionMetrics.attempted` rejects a duration that is not a number, it should not count the eviction."""
+    registry = CollectorRegistry()
+    metrics = eviction.EvictionMetrics(registry, throttle=eviction.EvictionThrottle())
+    with pytest.raises(TypeError):
+        metrics.attempted("evicted", timedelta(seconds=1))
+    assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) is None
