@@ -40,7 +40,7 @@ _CHECKS = f"""types for --check:
 {_TYPES}
 
   enum:FIELD      the value must be one of those given with --allow
-  required:FIELD  the field must be present
+  required:FIELD  the field must be present, unless its parent is missing too
   absent:FIELD    the field must not be present
 
   To check every item of a list, write [*], as in integer:spec.ports[*].port."""

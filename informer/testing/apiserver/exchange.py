@@ -119,6 +119,7 @@ class Exchange:
             with noting_wrong_type("length", length, int, "an integer"):
                 response.content_length = length
         self._response = response
+        # aiohttp checks the value of a header only when it sends the headers.
         with noting_wrong_type("content_type", content_type, str, "a string"):
             await response.prepare(self._http)
 
