@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from eviction.decide.arguments import noting_wrong_type, require_key, require_member
+from eviction.decide.arguments import require_member
 from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -77,8 +77,7 @@ class EvictionMetrics:
 
     def attempted(self, result: str, seconds: float) -> None:
         """Record one eviction request: its `Outcome` or `RefusalKind`, and its duration in seconds."""
-        with noting_wrong_type("seconds", seconds, int | float, "a number"):
-            self._seconds.observe(seconds)
+        self._seconds.observe(seconds)
         self._attempts.labels(str(result)).inc()
 
     def throttled(self, reason: str) -> None:
@@ -87,7 +86,6 @@ class EvictionMetrics:
 
     def released(self, key: Hashable) -> None:
         """Start measuring the key's resume latency, because a PodDisruptionBudget now allows its eviction."""
-        require_key("key", key)
         now = self._throttle.now()
         with self._lock:
             self._released[key] = now
@@ -99,7 +97,6 @@ class EvictionMetrics:
         """Record the end of an attempt. If the key was released in the last ten minutes and is no longer blocked,
         record its resume latency.
         """
-        require_key("key", key)
         with self._lock:
             since = self._released.get(key) if blocked else self._released.pop(key, None)
         if since is None or blocked:

@@ -1,10 +1,10 @@
-"""A call that fails because an argument has the wrong type names that argument."""
+"""Ordinary mistakes in an argument get a clear error, and duck types that work are accepted."""
 
-import re
+import asyncio
 from datetime import UTC, datetime, timedelta
 from functools import total_ordering
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -13,7 +13,6 @@ import eviction
 from informer import (
     DegradedListerWatcher,
     Duration,
-    InformerError,
     InformerFactory,
     InformerOptions,
     KubeObject,
@@ -24,63 +23,34 @@ from informer import (
     blocking,
     testing,
 )
-from informer.client.connection.errors import ConfigError
+from informer.controller import Manager
 from informer.resources import PODS, SECRETS
 from informer.testing.eviction import FakeEvictions
-from tests.wrong_arguments import error_of, errors_by_argument, is_blocking, targets
-
-# The words with which a message may describe an argument instead of giving its name. Most of these are positional.
-DESCRIPTIONS = {
-    "api": "the client",
-    "api_client": "the client",
-    "answer": "Kubernetes object",
-    "obj": "Kubernetes object",
-    "body": "an object to",
-    "patch": "the body to write",
-    "children": "the informer",
-    "conditions": "Conditions",
-    "coro": "a coroutine",
-    "crd": "CustomResourceDefinition",
-    "field_selector": "field selector",
-    "hostname": "host name",
-    "name": "a known type",
-    "nodes": "a node",
-    "pods": "the pod",
-    "resource_version": "the resource version",
-    "text": "name a resource|the document|not a (duration|quantity)",
-    "parts": r"days component|Duration\(\) does not take",
-    "value": "not a quantity",
-    "words": "allow must",
-    **dict.fromkeys(("budget", "updated"), "a PodDisruptionBudget must"),
-    **dict.fromkeys(("live", "items", "type", "status", "refusal"), r"the arguments? of [\w.]+\(\)"),
-    **dict.fromkeys(("job", "pod", "workload"), "cannot read a"),
-}
-# The value was accepted, but names an object, an index, a node or a context that does not exist.
-NOT_FOUND = (InformerError, KeyError, ConfigError, eviction.DrainError, testing.StatusError)
 
 
-def names(error, argument):
-    pattern = rf"\b{argument}\b" + (f"|{DESCRIPTIONS[argument]}" if argument in DESCRIPTIONS else "")
-    message = str(error) if isinstance(error, TypeError | ValueError) else ""
-    return any(re.search(pattern, text) for text in (message, *getattr(error, "__notes__", ())))
+@pytest.fixture
+async def manager():
+    async with testing.FakeApiServer([PODS, SECRETS]) as server, server.api_client() as api:
+        server.create(PODS, {"metadata": {"name": "a"}})
+        async with Manager("a", api=api, leader_election=False, port=None, handle_signals=False) as manager:
+            yield manager
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "target",
-    [pytest.param(target, marks=[pytest.mark.real_time] if is_blocking(target) else []) for target in targets()],
-)
-async def test_error_names_the_argument_of_the_wrong_type(target):
-    """When a public function fails because an argument has the wrong type (a dict, a string, None or a timedelta), the
-    error should name that argument.
-    """
-    assert await error_of(target, {}) is None, "add the valid arguments to tests/valid_arguments.py"
-    unclear = [
-        f"{argument}={kind}: {error!r}"
-        for (argument, kind), error in (await errors_by_argument(target)).items()
-        if error is not None and not isinstance(error, NOT_FOUND) and not names(error, argument)
-    ]
-    assert not unclear, "\n".join(unclear)
+@pytest.fixture
+async def context(manager):
+    """The context of a reconcile that runs until the end of the test."""
+    contexts, finished = asyncio.Queue(), asyncio.Event()
+
+    async def reconcile(_, context):
+        contexts.put_nowait(context)
+        await finished.wait()
+
+    manager.controller(manager.factory.informer(PODS), reconcile)
+    running = asyncio.create_task(manager.run())
+    yield await contexts.get()
+    finished.set()
+    await manager.stop()
+    await running
 
 
 @pytest.mark.parametrize(
@@ -100,25 +70,20 @@ def test_common_mistake_is_reported_with_its_fix(call, message):
 
 
 @pytest.mark.parametrize("field", ["metadata", "stringData"])
-async def test_malformed_field_of_a_body_is_named_without_its_value(field):
+async def test_malformed_field_of_a_body_is_named_without_its_value(context, field):
     """When `context.apply` is given a Secret whose `metadata` or `stringData` is not a dict, the error should name the
     field without revealing its value.
     """
     body = {"metadata": {"name": "a"}, field: "hunter2"}
-    error = await error_of("context.apply", {"resource": SECRETS, "body": body})
-    assert names(error, field)
-    assert "hunter2" not in str(error)
+    with pytest.raises(TypeError, match=field) as raised:
+        await context.apply(SECRETS, body)
+    assert "hunter2" not in str(raised.value)
 
 
-def test_note_names_only_the_argument_of_the_wrong_type():
-    """When `FakeListerWatcher.create` is given a timedelta as `spec`, it should raise the original JSON TypeError, with
-    an exception note that names `spec` and no other argument.
-    """
-    with pytest.raises(TypeError, match="not JSON serializable") as raised:
-        testing.FakeListerWatcher(PODS).create("a", timedelta(1), namespace="shop")
-    # Since Python 3.14, the json module adds notes of its own.
-    ours = [note for note in raised.value.__notes__ if not note.startswith("when serializing")]
-    assert ours == ["spec must be a JSON value, not timedelta"]
+async def test_timedelta_as_a_grace_period_is_named():
+    """When `evict_node` is given a timedelta as `grace_period`, it should raise a TypeError that asks for seconds."""
+    with pytest.raises(TypeError, match="grace_period must be a number of seconds, not timedelta"):
+        await eviction.evict_node(None, "a", [], throttle=eviction.EvictionThrottle(), grace_period=timedelta(1))
 
 
 def test_labels_of_a_fake_object_may_be_pairs():
@@ -240,18 +205,20 @@ async def test_listing_invalid_objects_does_not_type_check_the_namespace():
         assert pods.lister.withheld(namespace=["shop"]) == []
 
 
-async def test_delete_does_not_reject_a_non_string_uid_on_the_client_side():
+async def test_delete_does_not_reject_a_non_string_uid_on_the_client_side(context):
     """When `context.delete` is given a `uid` that is JSON-serializable but not a string, it should not reject the value
     on the client side.
     """
-    assert await error_of("context.delete", {"uid": {"a": "b"}}) is None
+    assert await context.delete(SECRETS, "missing", uid={"a": "b"}) is None
 
 
-async def test_dict_as_a_finalizer_name_raises_value_error():
+async def test_dict_as_a_finalizer_name_raises_value_error(manager):
     """When a user registers a finalizer on a controller and passes a dict instead of a string as the finalizer's name,
     the call should raise ValueError.
     """
-    assert isinstance(await error_of("controller.finalizer", {"name": {}}), ValueError)
+    controller = manager.controller(manager.factory.informer(PODS), AsyncMock())
+    with pytest.raises(ValueError, match="finalizer"):
+        controller.finalizer({}, AsyncMock())
 
 
 @total_ordering

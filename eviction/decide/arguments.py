@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from types import UnionType
-
 
 def require_member(
     name: str, value: object, member: str | tuple[str, ...], expected: str, *, optional: bool = False
@@ -20,17 +16,6 @@ def require_member(
     members = (member,) if isinstance(member, str) else member
     if not any(hasattr(value, one) for one in members):
         raise TypeError(f"{name} must be {expected}, not {type(value).__name__}")
-
-
-@contextmanager
-def noting_wrong_type(name: str, value: object, cls: type | UnionType, expected: str) -> Iterator[None]:
-    """Name the argument in a note if the block fails and the argument is not an instance of `cls`."""
-    try:
-        yield
-    except (AttributeError, TypeError, ValueError) as error:
-        if not isinstance(value, cls):
-            error.add_note(f"{name} must be {expected}, not {type(value).__name__}")
-        raise
 
 
 def require_key(name: str, value: object) -> None:

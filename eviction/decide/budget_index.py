@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction.decide.arguments import noting_wrong_type, require_member, require_pods
+from eviction.decide.arguments import require_member, require_pods
 from eviction.decide.budget import MIN_GAP, V1, Budget, BudgetKey, Matches, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
@@ -275,7 +275,7 @@ class BudgetIndex:
 
     def headroom(self, budget: tuple[str, str], /) -> int | None:
         """Return how many disruptions the PDB with this `(namespace, name)` allows, or None if that is unknown."""
-        with self._lock, noting_wrong_type("budget", budget, tuple, "a (namespace, name) tuple"):
+        with self._lock:
             known = self._budgets.get(budget[0], {}).get(budget[1])
             return None if known is None else known.headroom
 
@@ -298,8 +298,7 @@ class BudgetIndex:
                 waiters = self._waiters.setdefault(budget_key, {})
                 waiters.setdefault(key, _Waiter(self._order, armed)).pods[ref] = None
                 self._budget_keys.setdefault(key, {})[budget_key] = None
-            with noting_wrong_type("since", since, int | None, "the result of throttle.mark()"):
-                changed = since is not None and self._freed_since(ref, selecting, since)
+            changed = since is not None and self._freed_since(ref, selecting, since)
             if changed:
                 self._forget(key)
         if changed:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import evolve, frozen
 
-from eviction.decide.arguments import noting_wrong_type, require_member, require_pods
+from eviction.decide.arguments import require_member, require_pods
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
@@ -150,8 +150,10 @@ async def evict(
 
 
 def _require_grace_period(grace_period: int | None) -> None:
-    with noting_wrong_type("grace_period", grace_period, int | float, "a number of seconds"):
+    try:
         is_negative = grace_period is not None and grace_period < 0
+    except TypeError:
+        raise TypeError(f"grace_period must be a number of seconds, not {type(grace_period).__name__}") from None
     if is_negative:
         raise ValueError(f"grace_period must be 0 or more seconds, not {grace_period!r}")
 
@@ -200,9 +202,7 @@ async def evict_node(
     require_pods(pods)
     require_member("throttle", throttle, ("acquire", "forget", "peek"), "an EvictionThrottle")
     require_member("deadline", deadline, "clamp", "a Deadline", optional=True)
-    with noting_wrong_type("concurrency", concurrency, int | float, "a number"):
-        is_too_low = concurrency < 1
-    if is_too_low:
+    if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
     _require_grace_period(grace_period)
     client = request.client_of(api_client)

@@ -14,7 +14,7 @@ from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
-from informer.core.arguments import require_hashable, require_iterable, require_string
+from informer.core.arguments import require_iterable, require_string
 from informer.core.objects import KubeObject
 from informer.core.problems import (
     A_DURATION,
@@ -360,7 +360,6 @@ def timestamp(
         ValueError: The path is malformed, or `go_type` is unknown.
         TypeError: `allow` is not a collection of strings.
     """
-    require_hashable("go_type", go_type)
     if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type must be 'Time' or 'MicroTime', not {go_type!r}")
     rule, expected = (formats.time_rule, A_TIME) if go_type == "Time" else (formats.micro_time_rule, A_MICRO_TIME)

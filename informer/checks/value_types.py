@@ -11,7 +11,6 @@ from typing import Literal, TypeAlias
 from informer.checks import formats
 from informer.checks.field_checks import FieldCheck, as_words
 from informer.codec.fields import ValueValidator
-from informer.core.arguments import require_hashable
 from informer.core.problems import JsonType, are_plain
 
 TypeName: TypeAlias = Literal[
@@ -51,7 +50,6 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
         ValueError: The path is malformed, the type is unknown, or the type is `enum` and `allow` is empty.
         TypeError: `allow` is not a collection of strings.
     """
-    require_hashable("name", name)
     words = as_words(allow)
     rule: ValueValidator
     json_type: JsonType

@@ -108,14 +108,8 @@ class ObjectMeta(_Identity, Struct, gc=False, frozen=True, rename="camel"):
     owner_references: tuple[OwnerReference, ...] = ()
 
     def __post_init__(self) -> None:
-        try:
-            force_setattr(self, "labels", ReadOnlyDict(self.labels))
-            force_setattr(self, "annotations", ReadOnlyDict(self.annotations))
-        except (TypeError, ValueError) as error:
-            # This is only a note, because the message can become the reason of a quarantine.
-            name = "annotations" if isinstance(self.labels, ReadOnlyDict) else "labels"
-            error.add_note(f"{name} must be a dict, not {type(getattr(self, name)).__name__}")
-            raise
+        force_setattr(self, "labels", ReadOnlyDict(self.labels))
+        force_setattr(self, "annotations", ReadOnlyDict(self.annotations))
 
     def __copy__(self) -> Self:
         duplicate = replace(self)

@@ -7,10 +7,8 @@ shows an object, because it may be a Secret that was passed by mistake.
 from __future__ import annotations
 
 import operator
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import timedelta
-from types import UnionType
 from typing import Any
 
 _SCALARS = (str, int, float, type, type(None))
@@ -30,35 +28,6 @@ def describe_argument(value: object) -> str:
 def wrong_type(name: str, value: object, expected: str) -> TypeError:
     """Return the error for an argument that is not what `expected` describes."""
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
-
-
-def note_wrong_type(error: Exception, name: str, value: object, expected: str) -> None:
-    """Name the argument in a note, and leave the error's message as it is.
-
-    This is for functions that a model or a `decode` function calls with the cluster's data. Their messages become the
-    reason of a quarantine, which programs and alerts search for.
-    """
-    error.add_note(str(wrong_type(name, value, expected)))
-
-
-@contextmanager
-def noting_wrong_type(name: str, value: object, cls: type | UnionType, expected: str) -> Iterator[None]:
-    """Name the argument in a note if the block fails and the argument is not an instance of `cls`.
-
-    This is for an argument whose type cannot be checked beforehand, because some values of other types work too.
-    """
-    try:
-        yield
-    except (AttributeError, TypeError, ValueError) as error:
-        if not isinstance(value, cls):
-            note_wrong_type(error, name, value, expected)
-        raise
-
-
-def dict_argument(name: str, value: Any) -> dict[str, Any]:
-    """Return `dict(value)`, and name the argument in a note if that fails."""
-    with noting_wrong_type(name, value, dict, "a dict"):
-        return dict(value)
 
 
 def require_member(name: str, value: object, member: str, expected: str) -> None:

@@ -15,7 +15,6 @@ from msgspec.structs import force_setattr
 
 from informer.codec import metadata, raw_json
 from informer.codec.metadata import ObjectMeta, OwnerReference
-from informer.core.arguments import note_wrong_type
 
 __all__ = ["KubeObject", "ObjectMeta", "OwnerReference", "content_digest", "describe_value", "make_key", "same_content"]
 
@@ -67,13 +66,9 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
         Raises:
             ValueError: The bytes are not JSON, or the object has no usable name.
         """
-        try:
-            head = metadata.read_head(raw)
-            if head is None and not (raw_json.text_problem(raw) or raw_json.json_problem(raw)):
-                head = metadata.read_head_tolerant(raw)  # tolerates malformed metadata, such as `labels: null`
-        except TypeError as error:
-            note_wrong_type(error, "raw", raw, "JSON as bytes")
-            raise
+        head = metadata.read_head(raw)
+        if head is None and not (raw_json.text_problem(raw) or raw_json.json_problem(raw)):
+            head = metadata.read_head_tolerant(raw)  # tolerates malformed metadata, such as `labels: null`
         if head is None or not head.name:
             size = len(raw)
             del raw  # the bytes may be a Secret, and some loggers print a traceback's local variables
@@ -122,9 +117,6 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
             return self[field]
         except KeyError:
             return default
-        except TypeError as error:
-            note_wrong_type(error, "field", field, "a string")
-            raise
 
     def __iter__(self) -> Iterator[str]:
         return iter(raw_json.member_names(self.raw))

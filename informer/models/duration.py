@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Self, overload
 
 from informer.checks import field_checks
 from informer.checks.formats import DurationError, parse_duration
-from informer.core.arguments import note_wrong_type
 from informer.models.leaves import leaf_type
 
 _MICROSECOND = timedelta(microseconds=1)
@@ -59,9 +58,6 @@ class Duration(timedelta):
         """
         try:
             nanoseconds = parse_duration(str.__str__(text))  # `str.__str__` raises TypeError for a number
-        except TypeError as error:
-            note_wrong_type(error, "text", text, "a string")
-            raise
         except DurationError as error:
             raise ValueError(f"not a duration: {error}") from None
         microseconds = abs(nanoseconds) // 1000  # truncates toward zero, as Go does
@@ -77,11 +73,7 @@ class Duration(timedelta):
         Returns:
             A `Duration` of the same length.
         """
-        try:
-            return cls(value.days, value.seconds, value.microseconds)
-        except AttributeError as error:
-            note_wrong_type(error, "value", value, "a timedelta")
-            raise
+        return cls(value.days, value.seconds, value.microseconds)
 
     def __str__(self) -> str:
         microseconds = self // _MICROSECOND

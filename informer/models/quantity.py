@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
 
 from informer.checks import field_checks
 from informer.checks.formats import quantity_problem, split_quantity
-from informer.core.arguments import note_wrong_type
 from informer.models.leaves import leaf_type
 
 _Notation: TypeAlias = Literal["decimal", "binary", "exponent"]
@@ -46,12 +45,7 @@ class Quantity(Decimal):
     def __new__(cls, value: str | float | Decimal = 0) -> Self:  # noqa: D102 - documented by the class
         if isinstance(value, str):
             return cls.parse(value)
-        try:
-            number = _number(value)
-        except TypeError as error:
-            note_wrong_type(error, "value", value, "a string or a number")
-            raise
-        return cls._make(number, getattr(value, "_notation", "decimal"))
+        return cls._make(_number(value), getattr(value, "_notation", "decimal"))
 
     @classmethod
     def _make(cls, number: Decimal, notation: _Notation) -> Self:
@@ -79,11 +73,7 @@ class Quantity(Decimal):
         Raises:
             ValueError: Kubernetes would reject the string.
         """
-        try:
-            text = str.strip(text)  # `str.strip` raises TypeError for a number
-        except TypeError as error:
-            note_wrong_type(error, "text", text, "a string")
-            raise
+        text = str.strip(text)  # `str.strip` raises TypeError for a number
         if problem := quantity_problem(text):
             raise ValueError(problem)
         digits, suffix = split_quantity(text)

@@ -294,7 +294,7 @@ class FakeCluster:
         Raises:
             ValueError: The version is newer than the current version.
         """
-        self._history.compact(self._history.version if version is None else _version(version))
+        self._history.compact(self._history.version if version is None else int(version))
 
     @in_serving_thread
     def restore(self, version: str) -> None:
@@ -309,7 +309,7 @@ class FakeCluster:
         Raises:
             ValueError: The version has been compacted, or is newer than the current version.
         """
-        self._history.restore(_version(version))
+        self._history.restore(int(version))
 
     @contextmanager
     def drop_events(self) -> Iterator[None]:
@@ -348,14 +348,6 @@ class FakeCluster:
         if namespace:
             raise ValueError(f"{served.resource} is cluster-scoped, so it takes no namespace; omit {namespace!r}")
         return ("", name)
-
-
-def _version(version: str) -> int:
-    try:
-        return int(version)
-    except (TypeError, ValueError) as error:
-        error.add_note("version must be a resource version, such as '12'")
-        raise
 
 
 def _path(resource: Resource) -> PathParts:

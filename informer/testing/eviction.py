@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from attrs import Factory, define, field
 
-from informer.core.arguments import dict_argument, require_member, require_number
+from informer.core.arguments import require_member, require_number
 from informer.core.resource import Resource
 from informer.core.selectors import compile_label_selector
 from informer.testing.apiserver.api_errors import StatusError, details, group_resource
@@ -217,7 +217,7 @@ def budget(
         "metadata": {"name": name, "namespace": namespace},
         "spec": {
             "minAvailable": healthy - allowed,
-            "selector": {"matchLabels": dict_argument("match_labels", match_labels)},
+            "selector": {"matchLabels": dict(match_labels)},
         },
         "status": {
             "observedGeneration": 1,

@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from attrs import Factory, define, frozen
 
-from informer.core.arguments import dict_argument, noting_wrong_type, require_member, require_string
+from informer.core.arguments import require_member, require_string
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.resource import Resource, require_namespace
@@ -24,8 +24,6 @@ from informer.testing.apiserver.history import LogEntry, Stored
 from informer.testing.apiserver.lists import read_version, snapshot
 from informer.testing.cluster import FakeCluster
 from informer.testing.virtual import now as loop_now
-
-_JSON_VALUE: Final = dict | list | str | int | float | None
 
 Signal: TypeAlias = BaseException | Bookmark | Withheld | None
 """What a test can send to an open watch: an exception to raise, an event to deliver, or None to end it cleanly."""
@@ -123,15 +121,10 @@ class FakeListerWatcher:
         Raises:
             StatusError: The object already exists (409), or its name or labels are invalid (422).
         """
-        metadata: dict[str, Any] = {"name": name, "labels": dict_argument("labels", labels or {})}
+        metadata: dict[str, Any] = {"name": name, "labels": dict(labels or {})}
         if self._resource.namespaced:
             metadata["namespace"] = self._in(namespace)
-        with (
-            noting_wrong_type("name", name, str, "a string"),
-            noting_wrong_type("namespace", namespace, str | None, "a string"),
-            noting_wrong_type("spec", spec, _JSON_VALUE, "a JSON value"),
-        ):
-            self.cluster.create(self._resource, {"metadata": metadata, "spec": {} if spec is None else spec})
+        self.cluster.create(self._resource, {"metadata": metadata, "spec": {} if spec is None else spec})
         return self._now(name, namespace)
 
     def update(
@@ -154,9 +147,8 @@ class FakeListerWatcher:
         obj = self.cluster.get(self._resource, name, namespace=self._in(namespace))
         obj["spec"] = spec
         if labels is not None:
-            obj["metadata"]["labels"] = dict_argument("labels", labels)
-        with noting_wrong_type("spec", spec, _JSON_VALUE, "a JSON value"):
-            self.cluster.update(self._resource, obj)
+            obj["metadata"]["labels"] = dict(labels)
+        self.cluster.update(self._resource, obj)
         return self._now(name, namespace)
 
     def delete(self, name: str, *, namespace: str | None = None) -> None:

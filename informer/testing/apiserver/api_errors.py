@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from informer.core.arguments import dict_argument
 from informer.core.resource import Resource
 
 Json = Mapping[str, Any]
@@ -56,7 +55,7 @@ class StatusError(Exception):
         super().__init__(f"{code} {reason}: {message}")
         self.code = code
         self.reason = reason
-        self.headers = dict_argument("headers", headers or {})
+        self.headers = dict(headers or {})
         self.body = status_body(code, reason, message, details=details, metadata=metadata)
 
 
@@ -67,14 +66,14 @@ def status_body(
     body: dict[str, Any] = {
         "kind": "Status",
         "apiVersion": "v1",
-        "metadata": dict_argument("metadata", metadata or {}),
+        "metadata": dict(metadata or {}),
         "status": "Failure",
     }
     body["message"] = message
     if reason:
         body["reason"] = reason
     if details is not None:
-        body["details"] = dict_argument("details", details)
+        body["details"] = dict(details)
     body["code"] = code
     return body
 

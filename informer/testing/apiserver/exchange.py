@@ -17,7 +17,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from aiohttp import web
 from attrs import Factory, define
 
-from informer.core.arguments import dict_argument, noting_wrong_type, require_member, wrong_type
+from informer.core.arguments import require_member, wrong_type
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.requests import RecordedRequest
@@ -105,23 +105,18 @@ class Exchange:
                 used.
         """
         self.request.status = status
-        with noting_wrong_type("status", status, int, "an HTTP status code"):
-            response = _Response(status=status)
+        response = _Response(status=status)
         response.headers["Audit-Id"] = str(uuid.uuid4())
         response.headers["Cache-Control"] = "no-cache, private"
         response.headers["Content-Type"] = content_type
         response.headers["Date"] = format_datetime(self.now().astimezone(UTC), usegmt=True)
-        with noting_wrong_type("headers", headers, Mapping, "a dict"):
-            response.headers.update(headers or {})
+        response.headers.update(headers or {})
         if length is None or self.filters:
             response.enable_chunked_encoding()
         else:
-            with noting_wrong_type("length", length, int, "an integer"):
-                response.content_length = length
+            response.content_length = length
         self._response = response
-        # aiohttp checks the value of a header only when it sends the headers.
-        with noting_wrong_type("content_type", content_type, str, "a string"):
-            await response.prepare(self._http)
+        await response.prepare(self._http)
 
     async def write(self, data: bytes, *, hold: bool = False) -> None:
         """Send a piece of the response body through the filters. Call `start` first.
@@ -132,8 +127,7 @@ class Exchange:
                 it exceeds 2 KiB, by a write without `hold`, or by `flush`.
         """
         if hold and not self.filters:
-            with noting_wrong_type("data", data, bytes, "bytes"):
-                self._held += data
+            self._held += data
             if len(self._held) <= _CHUNKED_ABOVE:
                 return
             data = b""
@@ -167,9 +161,7 @@ class Exchange:
         if isinstance(body, str):
             body = body.encode()
         if not isinstance(body, bytes):
-            with noting_wrong_type("body", body, dict | list, "bytes, a string or a JSON value"):
-                encoded = encode(body)
-            await self.answer_json(status, encoded, headers=headers)
+            await self.answer_json(status, encode(body), headers=headers)
             return
         await self.start(status, content_type=content_type, headers=headers, length=len(body))
         await self.write(body)
@@ -186,9 +178,8 @@ class Exchange:
             body: The encoded JSON.
             headers: Additional response headers.
         """
-        headers = dict_argument("headers", headers or {})
-        with noting_wrong_type("body", body, bytes, "bytes"):
-            body = _indent(body) if self._is_for_people else body + b"\n"
+        headers = dict(headers or {})
+        body = _indent(body) if self._is_for_people else body + b"\n"
         if len(body) > _GZIP_ABOVE and self._accepts_gzip and not self.filters:
             body = gzip.compress(body, compresslevel=1)
             headers |= {"Content-Encoding": "gzip", "Vary": "Accept-Encoding"}

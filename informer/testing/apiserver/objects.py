@@ -16,7 +16,6 @@ from typing import Any, Final, Literal, TypeAlias
 from attrs import Factory, define, field, frozen
 
 from informer.codec.json_equality import json_equal
-from informer.core.arguments import require_hashable
 from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, encoding, metadata_rules, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
@@ -367,7 +366,6 @@ class Objects:
         finalizers = had = old.metadata.get("finalizers") or []
         added = []
         if propagation and (served.built_in is None or served.built_in.collected):
-            require_hashable("propagation", propagation)
             wanted = _COLLECTOR_FINALIZERS.get(propagation)
             finalizers = [name for name in had if name == wanted or name not in _COLLECTOR_FINALIZERS.values()]
             added = [wanted] if wanted and wanted not in had else []

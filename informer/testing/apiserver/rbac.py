@@ -9,7 +9,6 @@ from typing import Any, Final
 from attrs import evolve
 
 from informer.controller.leaderelection.elector import own_namespace
-from informer.core.arguments import noting_wrong_type
 from informer.testing.apiserver.requests import RecordedRequest
 
 VERBS: Final = ("get", "list", "watch", "create", "update", "patch", "delete", "deletecollection")
@@ -60,11 +59,9 @@ def role(
         rules.setdefault((group, tuple(sorted(found, key=VERBS.index))), []).append(resource)
     kind = "ClusterRole" if namespace is None else "Role"
     lines = ["apiVersion: rbac.authorization.k8s.io/v1", f"kind: {kind}", "metadata:"]
-    with noting_wrong_type("name", name, str, "a string"):
-        lines.append(f"  name: {json.dumps(name)}")
+    lines.append(f"  name: {json.dumps(name)}")
     if namespace is not None:
-        with noting_wrong_type("namespace", namespace, str, "a string"):
-            lines.append(f"  namespace: {json.dumps(namespace)}")
+        lines.append(f"  namespace: {json.dumps(namespace)}")
     lines.append("rules:" if rules else "rules: []")
     for (group, needed_verbs), resources in rules.items():
         lines += [
