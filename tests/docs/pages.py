@@ -48,10 +48,21 @@ def defined(text: str) -> str:
 def program(name: str, function: str) -> dict[str, Any]:
     """Run the block of a page that defines a function; its names."""
     (text,) = [text for text in blocks(name) if defined(text) == function]
+    return _execute(text, f"{name}.md: {function}")
+
+
+def load(title: str) -> dict[str, Any]:
+    """Run a program such as `howto/create: register` or `examples/collector.py`, and return its names."""
+    if title.endswith(".py"):
+        return _execute((DOCS / title).read_text(), title)
+    return program(*title.split(": "))
+
+
+def _execute(text: str, title: str) -> dict[str, Any]:
     module = ModuleType("program_of_a_page")
     sys.modules[module.__name__] = module  # pydantic looks up the names of annotations there
     # The brackets say that it is no file: else Python 3.15 warns, at each traceback, that the module has no loader.
-    exec(compile(text, f"<{name}.md: {function}>", "exec", dont_inherit=True), module.__dict__)
+    exec(compile(text, f"<{title}>", "exec", dont_inherit=True), module.__dict__)
     return module.__dict__
 
 
