@@ -46,8 +46,11 @@ class NodeProgress:
         volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
             stopped waiting for them.
         detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.
-        timed_out: Whether the node failed because the deadline passed. In a dry run, whether it failed only because
-            of pods for which a real drain would be expected to wait until its timeout. It is ignored in comparisons.
+        timed_out: Whether the node failed because the deadline passed. This does not mean that the machine can be
+            powered off: it is also true if the node could not be read or no eviction was sent, so the node may have
+            pods and volumes that `blocked` and `volumes` do not list. In a dry run, whether the node failed only
+            because of pods for which a real drain would be expected to wait until its timeout. It is ignored in
+            comparisons.
         skipped: The terminating pods that the drain stopped waiting for because of `skip_wait_for_delete_timeout`.
             They may still be running.
     """

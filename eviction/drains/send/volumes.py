@@ -126,6 +126,11 @@ class NodeVolumes:
     _has_listed: bool = False
     _names_by_claim: dict[ClaimKey, set[str]] = field(factory=dict)  # caches `_volume_names`
 
+    @property
+    def has_seen_attachments(self) -> bool:
+        """Whether a volume has been seen attached to the node, and is not known to be detached."""
+        return bool(self._may_exist)
+
     def on_node(self, node: Node) -> None:
         """Remember the volumes in a node's status, because they disappear from it before they are detached."""
         attachments = _volumes_in_status(node).keys()

@@ -8,7 +8,8 @@ import pytest
 
 from eviction import drain
 from eviction.drains.send.volumes import CLAIMS
-from informer.testing import faults, match
+from informer.resources import NODES, PODS
+from informer.testing import FakeApiServer, faults, match
 
 from .simulation import TOLERATES, Simulation
 
@@ -36,3 +37,42 @@ async def test_drain_does_not_wait_for_the_volume_of_a_pod_recreated_on_the_node
     server.attach("n0", "disk", 0)
     node = (await drain(api, "n0")).nodes["n0"]
     assert (node.left, node.volumes, server.elapsed) == (("default/web-1",), (), 0.5)
+
+
+@pytest.mark.parametrize(
+    ("pod", "options", "warns"),
+    [
+        pytest.param({"detaches_after": 100}, {"strict": True}, True, id="while the volume detaches"),
+        pytest.param({"detaches_after": 100, "stops_after": None}, {"strict": True}, True, id="while the pod stops"),
+        pytest.param({"stops_after": None}, {"strict": True}, False, id="no volume"),
+        pytest.param({"detaches_after": 100}, {}, False, id="not strict"),
+        pytest.param(
+            {"detaches_after": 100, "stops_after": None},
+            {"strict": True, "wait_for_volumes": False},
+            False,
+            id="volumes are ignored",
+        ),
+    ],
+)
+async def test_strict_drain_warns_if_a_node_with_a_volume_is_deleted(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, pod: Any, options: Any, warns: bool
+) -> None:
+    """When the Node is deleted while a volume is attached, a strict drain should succeed and log one warning."""
+    name = server.pod(*server.nodes(1), **pod)
+    server.later(5, server.delete, NODES, "n0")
+    if "stops_after" in pod:
+        server.later(10, FakeApiServer.delete, server, PODS, name)  # as the pod garbage collector does
+    assert (await drain(api, "n0", **options)).done
+    assert caplog.text.count("n0: the Node was deleted during its drain") == warns
+
+
+async def test_strict_drain_warns_if_a_queued_node_is_deleted(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a Node is deleted before its turn, a strict drain should warn, because it has not seen the node's volumes."""
+    nodes = server.nodes(2)
+    server.pod("n0", stops_after=10)
+    server.attach("n1", "data", 100)
+    server.later(5, server.delete, NODES, "n1")
+    assert (await drain(api, nodes, strict=True, parallel=1)).done
+    assert caplog.text.count("n1: the Node was deleted during its drain") == 1
