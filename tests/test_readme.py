@@ -71,6 +71,7 @@ def test_commands_are_single_lines_and_match_ci() -> None:
         assert command.count("\n") == 1
         assert command.startswith("python3 -m venv .venv && .venv/bin/pip install -c tests/constraints.txt ")
     assert tests.strip() in (ROOT / ".ci" / "run").read_text()
+    assert tests.strip() in (ROOT / ".github/workflows/ci.yml").read_text()
 
 
 @pytest.mark.parametrize("link", re.findall(r"\]\(([^)]+)\)", README))
