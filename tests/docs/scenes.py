@@ -66,6 +66,7 @@ class Example:
     """
 
     program: str  # "page: function", or "examples/file.py"
+    server_class: type[FakeApiServer] = FakeApiServer
     resources: Sequence[Resource] = ()  # Leases and Events are always served
     seconds: float = 60  # enough for the story, and for the backoff after a fault that has lasted as long
     checks: Sequence[tuple[Resource, Any]] = ()  # added to the program's informers, if it validates nothing itself
@@ -103,6 +104,10 @@ class Example:
     def check_done(self) -> None:
         """Assert that all the work is done, and that another client's edit has survived."""
         raise NotImplementedError
+
+    def reports(self) -> list[str]:
+        """Return what the program has told its user through the cluster, for example in a condition."""
+        return []
 
     def manager(self, name: str = "example", **arguments: Any) -> Manager:
         """Create a `Manager` that uses the fake server, and leaves the test's process alone."""
@@ -229,7 +234,9 @@ class Stage:
         self.directory.mkdir()
         example.directory = self.directory
         example.output = []
-        async with FakeApiServer(dict.fromkeys([*example.resources, LEASES, EVENTS])) as example.server:
+        async with example.server_class() as example.server:
+            for resource in dict.fromkeys([*example.resources, LEASES, EVENTS]):
+                example.server.add_resource(resource)
             with pytest.MonkeyPatch.context() as patch:
                 self._redirect(patch)
                 example.arrange()
@@ -264,7 +271,7 @@ class Stage:
         if unfinished := _failure(example.check_done):
             if scene.explanation is None:
                 raise unfinished
-            if not re.search(scene.explanation, "\n".join(example.output), re.IGNORECASE):
+            if not re.search(scene.explanation, "\n".join([*example.output, *example.reports()]), re.IGNORECASE):
                 raise AssertionError("the program has not finished, and has not said why") from unfinished
         elif not scene.lasting:
             return
