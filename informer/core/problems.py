@@ -135,6 +135,8 @@ class Problem:
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
     expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    # Set by `checks.known_bad`. It is part of the problem, so that it survives a user's function around that check.
+    _known_bad: bool = field(default=False, alias="_known_bad", kw_only=True, eq=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
@@ -146,7 +148,7 @@ class Problem:
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
         # A pickle of an earlier release lacks these attributes.
-        added = {"expected_types": (), "no_command": "", "expected_is_plain": False}
+        added = {"expected_types": (), "no_command": "", "expected_is_plain": False, "_known_bad": False}
         for name, value in {**added, **state}.items():
             object.__setattr__(self, name, value)
 
@@ -159,6 +161,11 @@ class Problem:
         shown = self.path_text + (f" is {self.value}" if self.value else "")
         text = f"{excerpt(shown, _REASON_LIMIT)}: {self.reason}" if shown else self.reason
         return f"{text} (expected: {self.expected})" if self.expected else text
+
+
+def is_known_bad(problems: Iterable[Problem]) -> bool:
+    """Return whether an object with these problems was taken out of service by its key."""
+    return any(getattr(problem, "_known_bad", False) for problem in problems)  # a test double may lack the field
 
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")

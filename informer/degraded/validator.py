@@ -11,7 +11,7 @@ from informer.codec.fields import Projection
 from informer.core.arguments import describe_argument
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import Problem, is_known_bad
 from informer.models import decode_errors
 from informer.models.reader import UnfitError
 
@@ -60,15 +60,18 @@ class Validator:
             TypeError: `decode` returned a coroutine.
         """
         problems: list[Problem] = []
+        decode = self.decode
         passed = self._projection is None or self._projection.passes(obj.raw)
         for check in self._others if passed else self._checks:
             if found := _run(check, obj):
                 problems += found
                 self.refusals[f"{_name(check)} refuses them"] += 1
+                if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
+                    decode = None
         value: object = obj
-        if self.decode is not None:
+        if decode is not None:
             try:
-                value = self.decode(obj)
+                value = decode(obj)
             except MemoryError:
                 raise
             except UnfitError as error:
@@ -76,7 +79,7 @@ class Validator:
                 _merge(problems, error.problems)
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
-                _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, self.decode, obj)))
+                _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj)))
             else:
                 if isinstance(value, Coroutine):
                     value.close()
@@ -130,6 +133,8 @@ def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
     different = list(dict.fromkeys(problems))
     if len(different) <= _MOST:
         return different
+    if is_known_bad(different[_MOST:]):  # this problem must not be cut off, because `Lister.last_valid` depends on it
+        different.sort(key=lambda problem: not is_known_bad([problem]))
     return [*different[:_MOST], Problem((), "", f"and {len(different) - _MOST} more problems")]
 
 

@@ -60,6 +60,9 @@ class _Instances(Lister[Any]):
     def get(self, name: str, default: Any = NO_DEFAULT, *, namespace: str = "") -> Any:
         return instance_of(super().get(name, default, namespace=namespace))
 
+    def last_valid(self, key: str, /) -> Any:
+        return instance_of(super().last_valid(key))
+
     def list(self, **selection: Any) -> Sequence[Any]:
         return [stored.instance for stored in super().list(**selection)]
 
