@@ -77,7 +77,7 @@ def sources(api: CallsApi) -> None:
     raw = ApiListerWatcher(api, PODS)
     typed: ListerWatcher[Pod] = raw  # type: ignore[assignment]  # KubeObjects are no Pods
     print(typed)
-    DegradedListerWatcher(raw)  # type: ignore[call-overload]  # neither checks nor decode: nothing could be bad
+    DegradedListerWatcher(raw, model=dict, decode=decode)  # type: ignore[call-overload]  # one or the other
     DegradedListerWatcher(raw, checks=checks.duration("spec.x"))  # type: ignore[call-overload]  # one check is no list
     decoded = DegradedListerWatcher(raw, decode=decode)
     DegradedListerWatcher(decoded, checks=[])  # type: ignore[arg-type]  # judges KubeObjects only

@@ -168,6 +168,9 @@ async def main(api: CallsApi) -> None:
     assert_type(source, DegradedListerWatcher[KubeObject])
     typed = DegradedListerWatcher(ApiListerWatcher(api, NODEPOOLS), decode=NodePool.from_object, checks=DURATIONS)
     assert_type(typed, DegradedListerWatcher[NodePool])
+    assert_type(DegradedListerWatcher(ApiListerWatcher(api, NODEPOOLS)), DegradedListerWatcher[KubeObject])
+    modelled = DegradedListerWatcher(ApiListerWatcher(api, NODEPOOLS), model=NodePool)
+    assert_type(SharedInformer(modelled).lister.last_valid("clusters/a"), NodePool | None)
     with quarantine.subscribe(on_quarantine):
         async with (
             SharedInformer(source) as informer,

@@ -1,0 +1,77 @@
+"""An informer that is assembled from its parts behaves like a factory's, or says how it differs."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from informer import ApiListerWatcher, DegradedListerWatcher, InformerFactory, ListWatch, SharedInformer
+from informer.testing import FakeApiServer, FakeListerWatcher
+from tests.informers.test_last_valid import Spec, Widget, widget
+from tests.support import WIDGETS
+
+
+async def test_model_gives_the_same_results_as_from_the_factory() -> None:
+    """When a `DegradedListerWatcher` has a model, its informer should deliver the same instances, problems and fix
+    commands as a factory's informer with that model.
+    """
+
+    def record(informer):
+        calls = []
+        informer.add_handler(
+            on_add=calls.append,
+            on_update=lambda old, new: calls.append((old, new)),
+            on_delete=calls.append,
+            on_quarantined=lambda old, entry: calls.append((old, entry.problems, entry.fix_commands())),
+        )
+        return calls
+
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(WIDGETS, widget("1m"))
+        async with SharedInformer(DegradedListerWatcher(ApiListerWatcher(api, WIDGETS), model=Widget)) as by_hand:
+            ours, theirs = record(by_hand), record(factory.informer(WIDGETS, model=Widget))
+            await asyncio.sleep(30)
+            for timeout in ("2m", "3", "3m"):
+                server.patch(WIDGETS, "x", widget(timeout), namespace="a")
+                await asyncio.sleep(30)
+                await by_hand.relist()
+            assert by_hand.lister.list() == [Widget(Spec(timedelta(minutes=3)))]
+            server.delete(WIDGETS, "x", namespace="a")
+            await asyncio.sleep(30)
+    assert (ours, len(ours)) == (theirs, 5)
+
+
+async def test_model_reads_the_rows_of_a_list_watch() -> None:
+    """When a model reads a `ListWatch`, an invalid row should be quarantined with its field and no kubectl command, and
+    the wrapper's repr should count it.
+    """
+
+    async def list_rows(_options):
+        rows = [
+            {"metadata": {"name": name, "namespace": "a", "resourceVersion": 1}, "spec": {"timeout": timeout}}
+            for name, timeout in [("x", "1m"), ("y", "1")]
+        ]
+        return {"items": rows, "metadata": {"resourceVersion": 1}}
+
+    async def no_changes(options):
+        await asyncio.sleep(options.timeout)
+        yield {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": 1}}}
+
+    source = DegradedListerWatcher(ListWatch(WIDGETS, list_rows, no_changes), model=Widget)
+    async with SharedInformer(source) as informer:
+        await informer.wait_for_sync()
+        assert informer.lister.list() == [Widget(Spec(timedelta(minutes=1)))]
+        (entry,) = informer.lister.withheld()
+        assert (entry.problems[0].path_text, entry.fix_commands()) == ("spec.timeout", ())
+        assert repr(source) == f"<DegradedListerWatcher of {WIDGETS}: 1 quarantined>"
+
+
+async def test_unusable_model_is_rejected_at_once() -> None:
+    """When a model is combined with `decode`, or needs more than a metadata-only source has, it should be rejected."""
+    with pytest.raises(TypeError, match="not both"):
+        DegradedListerWatcher(FakeListerWatcher(WIDGETS), model=Widget, decode=dict)
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        with pytest.raises(ValueError, match="requires the field 'spec'"):
+            DegradedListerWatcher(ApiListerWatcher(api, WIDGETS, metadata_only=True), model=Widget)
