@@ -2,7 +2,7 @@
 
 `Reflector.run` repeats these steps:
 
-1. Wait for the `Limiter`, and ask `ReflectorState` which request comes next.
+1. Wait for the `Limiter`, and ask `ReflectorState` which request comes next. Its `ListSchedule` says when a list is due.
 2. Send it. `_fetch_and_publish` replaces the store's content with a complete list, and `_watch` applies events until
    the server or the `IdleTimeout` ends the connection.
 3. Report the outcome to `ReflectorState`. After a failure, `_back_off` logs it and waits as long as `RetryDelays`
@@ -26,20 +26,13 @@ from attrs import evolve
 from informer.cache.backoff import LIMITER_PERIOD_SECONDS, MAX_BACKOFF_SECONDS, Limiter, RetryDelays
 from informer.cache.failure_log import FailureLog
 from informer.cache.idle_timeout import Cutoff, IdleTimeout
-from informer.cache.reflector_state import (
-    LIST_ATTEMPTS,
-    SHORT_WATCH_SECONDS,
-    UNCONFIRMED_SECONDS,
-    Phase,
-    ReflectorState,
-    WatchRecord,
-)
+from informer.cache.list_schedule import LIST_ATTEMPTS, ListSchedule
+from informer.cache.reflector_state import SHORT_WATCH_SECONDS, Phase, ReflectorState, WatchRecord
 from informer.cache.slow_calls import SlowCallWarning
 from informer.cache.streaming_lists import StreamingLists
 from informer.core._aio import TimeSlice
 from informer.core.arguments import require_seconds
 from informer.core.errors import ApiError, InformerError
-from informer.core.timers import EARLY
 from informer.core.versions import is_older
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
@@ -63,12 +56,6 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 BUGS = (AttributeError, NameError, TypeError)
 """Exception types that indicate a programming error. They stop the informer, because retrying would hide them forever.
-"""
-RELIST_RETRY_SECONDS = 60.0
-"""How long to keep watching after a required list has failed, before that list is tried again.
-
-Each further failure doubles this time, up to `ReflectorState.unconfirmed_seconds`. The time does not grow while a
-caller is waiting in `relist`.
 """
 
 
@@ -172,13 +159,13 @@ class Reflector(Generic[T]):
         self._rng = rng
         self._request_timeout = request_timeout
         self._watch_timeout = watch_timeout
-        self._relist_period = relist_period
+        self._schedule = ListSchedule(relist_period, rng)
         self._stream_silence = timeouts.stream_silence(initial_list, request_timeout)
         sensitive = getattr(source.resource, "sensitive", False)  # the resource of a test double may be only a name
         self._state = ReflectorState(
             name or str(source.resource),
             StreamingLists(enabled=initial_list != "list", sensitive=sensitive),
-            unconfirmed_seconds=min(UNCONFIRMED_SECONDS, relist_period or math.inf),
+            self._schedule,
             consistent_first_list=consistent_first_list,
         )
         self._slow_call = SlowCallWarning(self._state.name, source.resource)
@@ -186,10 +173,7 @@ class Reflector(Generic[T]):
         self._failed_phase: Phase | None = None
         self._watch_has_failed = False  # whether a watch has failed since the last healthy watch
         self._failure_log = FailureLog(self._state.name, source.resource)
-        # The state of requested and periodic relists: when the next one is due, the callers that wait for it, and the
-        # open watch that must be interrupted for it.
-        self._relist_at = math.inf
-        self._waiting: list[asyncio.Future[None]] = []
+        self._waiting: list[asyncio.Future[None]] = []  # the pending `relist` calls
         self._open_watch: IdleTimeout | None = None
         self._stopped = False
 
@@ -209,7 +193,7 @@ class Reflector(Generic[T]):
         await published
 
     def _relist_now(self) -> None:
-        self._relist_at = asyncio.get_running_loop().time()
+        self._schedule.planned_at = asyncio.get_running_loop().time()
         if self._open_watch is not None:
             self._open_watch.interrupt()
 
@@ -244,8 +228,7 @@ class Reflector(Generic[T]):
         try:
             while True:
                 await self._limiter.wait()
-                if clock() + EARLY >= self._relist_at:
-                    self._relist_at = math.inf
+                if self._schedule.take_planned(clock()):
                     self._state.request_list(LIST_ATTEMPTS if self._waiting else 1)
                 await self._request(self._state.next_phase(clock()), is_stopping)
         except StoreError as failure:
@@ -276,15 +259,12 @@ class Reflector(Generic[T]):
         self._backoff.on_failure()
         at_once = self._state.on_error(self._phase, error, asyncio.get_running_loop().time())
         delay = 0.0 if at_once else self._backoff.next(error.retry_after if isinstance(error, ApiError) else None)
-        if self._phase is not Phase.WATCH and self._state.overdue and not self._state.must_list:
-            # Leave as much time for a watch as the backoff takes. Otherwise the list could be due again when the
-            # backoff ends, and no watch would ever reset the backoff.
-            self._schedule_relist(at_least=delay + min(delay, RELIST_RETRY_SECONDS))
+        if self._phase is not Phase.WATCH and self._state.list_postponed:
+            self._plan_next_list(backoff=delay)
         if not at_once:
             await self._back_off(error, delay)
-        # A required list has failed and watching resumes. Record the failure, so that health does not report `live`.
-        elif self._state.overdue and not self._state.must_list:
-            self._connection.failed(error)
+        elif self._state.list_postponed:
+            self._connection.failed(error)  # so that health does not report `live`
 
     async def _send(self, phase: Phase) -> Exception | None:
         """Send one request. Return its error if the error can be retried, or None on success."""
@@ -311,17 +291,9 @@ class Reflector(Generic[T]):
             self._slow_call.cancel()
         return None
 
-    def _schedule_relist(self, *, at_least: float = 0.0) -> None:
-        """Set the time at which the watch is interrupted for the next list: a requested, retried or periodic list."""
-        state = self._state
+    def _plan_next_list(self, *, backoff: float = 0.0) -> None:
         self._waiting = [published for published in self._waiting if not published.done()]
-        if self._waiting:  # these callers need a list that starts after their call and succeeds
-            delay = RELIST_RETRY_SECONDS if state.overdue else 0.0
-        elif state.overdue:
-            delay = min(state.unconfirmed_seconds, RELIST_RETRY_SECONDS * 2 ** min(state.failed_lists - 1, 10))
-        else:
-            delay = math.inf if self._relist_period is None else self._relist_period * (0.9 + 0.2 * self._rng())
-        self._relist_at = asyncio.get_running_loop().time() + max(delay, at_least)
+        self._schedule.plan(asyncio.get_running_loop().time(), awaited=bool(self._waiting), backoff=backoff)
 
     # ------------------------------------------------------------------ failures and their end
 
@@ -361,7 +333,7 @@ class Reflector(Generic[T]):
         for published in waiting:
             if not published.done():
                 published.set_result(None)
-        self._schedule_relist()
+        self._plan_next_list()
 
     async def _fetch_list(self) -> tuple[PendingList[T], str]:
         """Fetch all pages of one snapshot, and return them with the snapshot's version.
@@ -424,7 +396,8 @@ class Reflector(Generic[T]):
         options = ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout)
         with activity.version_only():
             page = await self._source.list(options)
-        if self._state.on_version(page.resource_version, asyncio.get_running_loop().time()) and not self._state.overdue:
+        confirmed = self._state.on_version(page.resource_version, asyncio.get_running_loop().time())
+        if confirmed and not self._schedule.overdue:
             self._connection.confirmed()
 
     # ------------------------------------------------------------------ WATCH, and streaming lists
@@ -498,7 +471,7 @@ class Reflector(Generic[T]):
         """Apply events until the connection ends, and then report the outcome to the state machine."""
         loop = asyncio.get_running_loop()
         healthy = loop.call_later(self._backoff.healthy_after, self._recover_if_healthy, opened)
-        idle.interrupt_at(self._relist_at)
+        idle.interrupt_at(self._schedule.planned_at)
         self._open_watch = idle
         try:
             heard = await self._apply_changes(events, idle, watch, confirms_from=opened + SHORT_WATCH_SECONDS)
@@ -520,7 +493,7 @@ class Reflector(Generic[T]):
             state.on_renewal(watch)
         elif cutoff is not Cutoff.INTERRUPTED:
             confirmed = state.on_watch_end(watch, asyncio.get_running_loop().time())
-            if confirmed and not state.overdue:
+            if confirmed and not self._schedule.overdue:
                 self._connection.confirmed()
 
     async def _apply_changes(
@@ -550,7 +523,7 @@ class Reflector(Generic[T]):
                 watch.confirmed_at = now
                 if state.watches_in_doubt:
                     self._watch_works()
-                if moved or not state.overdue:
+                if moved or not self._schedule.overdue:
                     connection.confirmed(by_open_watch=True)
             # Yield after applying the event, so that the handlers run in the same turn of the event loop. An extra turn
             # would cost 20,000 CPU instructions.
@@ -586,7 +559,7 @@ class Reflector(Generic[T]):
         if self._backoff.survived(asyncio.get_running_loop().time() - opened):
             self._state.on_healthy()
             self._recovered()
-            if self._state.overdue and self._watch_has_failed:  # watches work again, so the list may work too
+            if self._schedule.overdue and self._watch_has_failed:  # watches work again, so the list may work too
                 self._relist_now()
             self._watch_has_failed = False
 

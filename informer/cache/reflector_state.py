@@ -20,6 +20,7 @@ import math
 
 from attrs import define, field
 
+from informer.cache.list_schedule import LIST_ATTEMPTS, ListSchedule
 from informer.cache.pagination import Pagination
 from informer.cache.renewals import Renewals
 from informer.cache.restore_check import RestoreCheck
@@ -47,15 +48,6 @@ FAILED_WATCHES = 3
 
 After twice as many, it lists again and asks for the most recent state.
 """
-UNCONFIRMED_SECONDS = 600.0
-"""The reflector lists if nothing has shown the cache to be up to date for this long, and at least two requests have
-failed.
-
-A shorter `relist_period` replaces this value. Listing more often would add load to a struggling server
-(kubernetes#97991).
-"""
-LIST_ATTEMPTS = 3
-"""The number of lists to try before watching again, in situations where a watch is unlikely to help."""
 SHORTEST_RENEWAL_SECONDS = 5.0
 """The minimum timeout of a watch that is reconnected after silence (see `Renewals`).
 
@@ -115,20 +107,15 @@ class ReflectorState:
     Attributes:
         name: The informer's name, for log lines.
         streams: Decides whether to use streaming lists.
-        unconfirmed_seconds: How long failing requests may leave the cache unconfirmed before the reflector lists.
+        schedule: Decides when to list even though `version` is known.
         consistent_first_list: Whether the first list asks for the most recent state, instead of the server's cached
             state.
         version: The `resourceVersion` that the next watch starts from. If it is empty, a list must come first.
         synced: Whether a complete list has been published to the store.
         require_latest: Whether the next list must ask for the most recent state, instead of one not older than
             `version`.
-        lists_due: The number of lists to attempt before the next watch, even though `version` is known.
-        overdue: Whether a list was due and has failed, with no successful list since. An open watch then proves
-            nothing, because a server that cannot read a stored object still accepts watches on its frozen watch
-            cache.
         watches_in_doubt: Whether recent watches opened but delivered nothing, and the list that replaced them failed
             too. A new watch then proves nothing until it delivers an event.
-        failed_lists: The number of consecutive failed lists.
         pagination: Decides whether lists are paginated.
         restore_check: Decides when to check whether the server was restored from a backup.
         renewals: Decides whether silent watches are renewed.
@@ -137,26 +124,19 @@ class ReflectorState:
 
     name: str
     streams: StreamingLists
-    unconfirmed_seconds: float = UNCONFIRMED_SECONDS
+    schedule: ListSchedule = field(factory=ListSchedule)
     consistent_first_list: bool = True
     version: str = field(default="", init=False)
     synced: bool = field(default=False, init=False)
     require_latest: bool = field(default=False, init=False)
-    lists_due: int = field(default=0, init=False)
-    overdue: bool = field(default=False, init=False)
     watches_in_doubt: bool = field(default=False, init=False)
-    failed_lists: int = field(default=0, init=False)
     pagination: Pagination = field(factory=Pagination, init=False)
     restore_check: RestoreCheck = field(factory=RestoreCheck, init=False)
     renewals: Renewals = field(factory=Renewals, init=False)
     renewing: WatchRecord | None = field(default=None, init=False)
 
-    # These fields track whether watches work. `_failures` counts the failures since the cache was confirmed, and
-    # `_checked_at` is the time of that confirmation or of the last attempt to list.
-    _failures: int = field(default=0, init=False)
-    _checked_at: float = field(default=0.0, init=False)
+    # These fields track whether watches work.
     _failed_watches: int = field(default=0, init=False)
-    _watches_fail: bool = field(default=False, init=False)
     _failed_version: str = field(default="", init=False)
     _expired: int = field(default=0, init=False)
     _not_understood: bool = field(default=False, init=False)
@@ -169,14 +149,19 @@ class ReflectorState:
             return Phase.STREAM if self.streams.usable else Phase.LIST
         if self.renewing is not None:
             return Phase.WATCH
-        if self._watches_fail or (self._failures >= 2 and now - self._checked_at >= self.unconfirmed_seconds):
+        if self.schedule.replaces_watch(now):
             return Phase.LIST  # not a streaming list, because that is a watch too and would fail alike
         return Phase.CHECK_VERSION if self.restore_check.due else Phase.WATCH
 
     @property
     def must_list(self) -> bool:
         """Whether a complete list is required before the next watch."""
-        return not self.version or self.lists_due > 0
+        return not self.version or self.schedule.required
+
+    @property
+    def list_postponed(self) -> bool:
+        """Whether a required list has failed, and watching resumes until it is retried."""
+        return self.schedule.overdue and not self.must_list
 
     def list_options(self) -> ListOptions:
         """Return the options for the first page of a list. The first rule that applies decides.
@@ -190,7 +175,8 @@ class ReflectorState:
           deleted objects (elastic/cloud-on-k8s#4956).
         """
         limit = self.pagination.limit
-        if self.require_latest or self.pagination.needed or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
+        failed_lists = self.schedule.failed_lists
+        if self.require_latest or self.pagination.needed or (failed_lists > 0 and failed_lists % 3 == 0):
             return ListOptions(resource_version="", limit=limit)
         if self.synced:
             return ListOptions(resource_version=self.version, limit=None)
@@ -199,7 +185,7 @@ class ReflectorState:
     @property
     def trusts_open_watch(self) -> bool:
         """Whether a watch counts as a sign of health as soon as it is open, before it has delivered an event."""
-        return not (self.overdue or self.watches_in_doubt)
+        return not (self.schedule.overdue or self.watches_in_doubt)
 
     # ------------------------------------------------------------------ reports of the reflector
 
@@ -208,7 +194,7 @@ class ReflectorState:
         resumes.
         """
         self.require_latest = True
-        self.lists_due = max(self.lists_due, attempts)
+        self.schedule.require(attempts)
         self.renewing = None
 
     def advance(self, version: str) -> None:
@@ -233,8 +219,8 @@ class ReflectorState:
         self.streams.on_list()
         self.advance(version)
         self.synced = True
-        self.require_latest = self.overdue = self._watches_fail = False
-        self.lists_due = self.failed_lists = 0
+        self.require_latest = False
+        self.schedule.on_list()
         self.pagination.on_list()
         self.restore_check.reset()
         self._confirmed(now)
@@ -286,10 +272,11 @@ class ReflectorState:
             # The watch made progress, but possibly only by replaying old events. It counts as a failure, so that a list
             # eventually follows. A watch that ended with an error is counted by `on_error` instead.
             self._failed_watches = 0
-            self._failures += watch.clean
+            if watch.clean:
+                self.schedule.on_failure()
         else:
             self._failed_watches += 1
-            self._watches_fail = self._failed_watches in {FAILED_WATCHES, 2 * FAILED_WATCHES}
+            self.schedule.watches_fail = self._failed_watches in {FAILED_WATCHES, 2 * FAILED_WATCHES}
             self.require_latest |= self._failed_watches == 2 * FAILED_WATCHES
         if watch.clean:
             self.renewals.on_clean_end(watch.ends_at, now)
@@ -309,9 +296,10 @@ class ReflectorState:
             self._on_watch_error(error, now)
         status = error.status if isinstance(error, ApiError) else 0
         # Failures eventually trigger a list. A 401 is not counted, because a list would use the same credentials.
-        self._failures += status != 401
+        if status != 401:
+            self.schedule.on_failure()
         if phase is not Phase.WATCH and (self.must_list or is_storage_error(error)):
-            self.overdue = True
+            self.schedule.overdue = True
             self.require_latest |= is_storage_error(error)  # the server's watch cache would return an old state
         match phase:
             case Phase.LIST if isinstance(error, AnswerTooLargeError):
@@ -324,7 +312,7 @@ class ReflectorState:
                 self._on_failed_list(now)
             case Phase.STREAM:
                 if not self.streams.repeats_fallback(error):  # otherwise the fallback belongs to the same attempt
-                    self.lists_due = max(0, self.lists_due - 1)
+                    self.schedule.use_attempt()
                 if self.streams.on_error(error):
                     return True
             case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list
@@ -350,8 +338,7 @@ class ReflectorState:
     # ------------------------------------------------------------------ in detail
 
     def _confirmed(self, now: float) -> None:
-        self._failures = 0
-        self._checked_at = now
+        self.schedule.on_confirmed(now)
         self.watches_in_doubt = False
 
     def _forget_version(self) -> None:
@@ -373,17 +360,13 @@ class ReflectorState:
         If an event was lost at this same version before, the previous list came from a lagging watch cache, so the
         next list asks for the most recent state.
         """
-        self.lists_due = LIST_ATTEMPTS
+        self.schedule.require(LIST_ATTEMPTS)
         self.require_latest |= self.version == self._failed_version
         self._failed_version = self.version
 
     def _on_failed_list(self, now: float) -> None:
-        self._checked_at = now
-        self._failures = min(self._failures, 1)  # a watch must fail too before failures cause another list
-        self._watches_fail = False
         self.watches_in_doubt = self._failed_watches >= 2
-        self.lists_due = max(0, self.lists_due - 1)
-        self.failed_lists += 1
+        self.schedule.on_failed_list(now)
         self.pagination.on_failed_list()
         self.streams.reset()  # ordinary lists fail too, so streaming was not the cause
 

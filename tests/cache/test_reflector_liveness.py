@@ -10,7 +10,7 @@ import pytest
 
 from informer import ApiError, Bookmark
 from informer.cache.idle_timeout import IdleTimeout
-from informer.cache.reflector import RELIST_RETRY_SECONDS
+from informer.cache.list_schedule import RELIST_RETRY_SECONDS
 from tests.cache.reflecting import FIRST, FOREVER, START, Running, Source, item, page, running
 
 DOWN = ApiError("the connection broke", reason="ConnectionError")

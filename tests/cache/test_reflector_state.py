@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
+from informer.cache.list_schedule import UNCONFIRMED_SECONDS
 from informer.cache.reflector_state import (
     FAILED_WATCHES,
-    UNCONFIRMED_SECONDS,
     Phase,
     ReflectorState,
     WatchRecord,
