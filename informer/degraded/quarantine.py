@@ -293,9 +293,14 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
         Entries that were updated after `mark` are kept, because a concurrent watch may be ahead of the list.
         """
+        for key in self._missing(present, mark):
+            self.clear(key, Transition.DELETED)
+
+    def _missing(self, present: Collection[str], mark: int) -> Iterator[str]:
+        """Yield the keys that `clear_missing` clears. The quarantine may change between two steps."""
         for key in tuple(self._entries):
-            if key not in present and self._recorded_at[key] <= mark:
-                self.clear(key, Transition.DELETED)
+            if key not in present and key in self._entries and self._recorded_at[key] <= mark:
+                yield key
 
     def refuse_if_overfull(self) -> None:
         """Fail a complete list if too many objects are quarantined.

@@ -16,7 +16,7 @@ from typing import Any
 from attrs import Factory, define, evolve, field
 
 from informer.core import fix_commands
-from informer.core.errors import AllObjectsBadError, InformerError
+from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.core.problems import excerpt
 from informer.core.quarantined import QuarantinedObject
 
@@ -28,6 +28,7 @@ _LINE = 3900
 _KEY = 530  # room for a namespace and a name of 253 characters each
 _SUMMARY = 1500
 _PATHS = 20
+_STILL_SERVED = "Lists are rejected while too many objects are invalid, so its previous state may still be served. "
 
 
 @define
@@ -122,10 +123,10 @@ class QuarantineLog:
                 if history.next_line <= latest and key not in self._ended
             )
             for _, _, key in nsmallest(min(budget, at_most), due):
-                self._log_bad(self.entries[key], now)
+                self._log_bad(self.entries[key], now, failure)
         self._log_summaries(now, failure)
 
-    def _log_bad(self, entry: QuarantinedObject, now: float) -> None:
+    def _log_bad(self, entry: QuarantinedObject, now: float, failure: InformerError | None) -> None:
         """Log an ERROR with an object's problems and the command that fixes them."""
         history = self._histories[entry.key]
         first = not history.reported_bad
@@ -134,9 +135,10 @@ class QuarantineLog:
         self._line_times.append(now)
         state = f" {entry.termination}: it" if entry.terminating else ""
         head = f"{_who(entry)}{state}{still} cannot be read and is withheld: {excerpt(entry.summary, _SUMMARY)}"
-        self.logger.error(
-            "%s. %s", head, _help(entry, _LINE - len(head)), extra=_extra(entry, "first" if first else "reminder")
-        )
+        # The note precedes the fix command, which people and scripts copy up to the end of the line.
+        note = _STILL_SERVED if isinstance(failure, TooManyBadObjectsError) else ""
+        tail = note + _help(entry, _LINE - len(head) - len(note))
+        self.logger.error("%s. %s", head, tail, extra=_extra(entry, "first" if first else "reminder"))
 
     def _log_end(self, key: str, now: float) -> None:
         """Log a recovery or deletion once it is due.
