@@ -158,6 +158,8 @@ def require_whole_objects(informer: SharedInformer[Any]) -> None:
 
     Without a conclusive annotation, the mistake is only detected when the first object arrives.
     """
+    if _caches_only_instances(informer):
+        raise needs_model(informer)
     result: object = informer.decode
     if not isinstance(result, type):
         with suppress(Exception):  # There is no `decode`, or its type hints cannot be resolved.
@@ -170,10 +172,17 @@ def require_whole_objects(informer: SharedInformer[Any]) -> None:
 
 def needs_model(informer: SharedInformer[Any]) -> TypeError:
     """Return the error for a controller whose informer stores the results of `decode` instead of whole objects."""
+    cause = "DegradedListerWatcher(model=…)" if _caches_only_instances(informer) else "decode="
     return TypeError(
-        f"the informer of {informer.name} uses decode=, but a controller needs whole objects."
+        f"the informer of {informer.name} uses {cause}, but a controller needs whole objects."
         " To get instances of a class, write factory.informer(…, model=YourClass) instead"
     )
+
+
+def _caches_only_instances(informer: SharedInformer[Any]) -> bool:
+    """Return whether the informer was assembled by hand around a `DegradedListerWatcher` with a model."""
+    scope = getattr(informer, "scopes", {}).get("")
+    return scope is not None and getattr(scope.source, "_yields_instances", False) is True
 
 
 def _no_string(keys: Iterable[str]) -> Iterable[str]:

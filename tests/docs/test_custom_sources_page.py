@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from informer import SharedInformer
+from informer import ApiListerWatcher, DegradedListerWatcher, ListOptions, NotFollowedError, SharedInformer
+from informer.resources import PODS
 from informer.testing import FakeApiServer
 from tests.docs.pages import program
 
@@ -97,3 +98,21 @@ async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
 def test_documented_unit_test_passes() -> None:
     """When the example unit test in docs/custom-sources.md is run, it should pass without an API server."""
     program(PAGE, "test_a_known_bad_host_returns")["test_a_known_bad_host_returns"]()
+
+
+async def test_wrapper_forwards_items_events_and_the_namespace() -> None:
+    """When the `Observed` wrapper in docs/custom-sources.md wraps a source of one namespace, it should pass on every
+    item and event, and a complete list of another namespace should raise `NotFollowedError`.
+    """
+    seen: list[Any] = []
+    async with FakeApiServer([PODS], bookmark_period=None) as server, server.api_client() as api:
+        server.create(PODS, {"metadata": {"name": "listed", "namespace": "x"}})
+        source = program(PAGE, "Observed")["Observed"](ApiListerWatcher(api, PODS, namespace="x"), seen.append)
+        async with SharedInformer(DegradedListerWatcher(source)) as pods:
+            await pods.wait_for_sync(timeout=5)
+            server.create(PODS, {"metadata": {"name": "watched", "namespace": "x"}})
+            await asyncio.sleep(1)
+            assert [*pods.lister] == [event.key for event in seen] == ["x/listed", "x/watched"]
+            with pytest.raises(NotFollowedError):
+                pods.lister.list(namespace="y", require_complete=True)
+        assert [item.key for item in (await source.list(ListOptions())).items] == ["x/listed", "x/watched"]

@@ -7,8 +7,17 @@ from datetime import timedelta
 
 import pytest
 
-from informer import ApiListerWatcher, DegradedListerWatcher, InformerFactory, ListWatch, SharedInformer
+from informer import (
+    ApiListerWatcher,
+    DegradedListerWatcher,
+    InformerFactory,
+    InformerOptions,
+    ListWatch,
+    Quarantine,
+    SharedInformer,
+)
 from informer.testing import FakeApiServer, FakeListerWatcher
+from tests.controller.managing import Calls, managing
 from tests.informers.test_last_valid import Spec, Widget, widget
 from tests.support import WIDGETS
 
@@ -75,3 +84,23 @@ async def test_unusable_model_is_rejected_at_once() -> None:
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         with pytest.raises(ValueError, match="requires the field 'spec'"):
             DegradedListerWatcher(ApiListerWatcher(api, WIDGETS, metadata_only=True), model=Widget)
+
+
+async def test_controller_points_to_the_factory() -> None:
+    """When a controller is given an informer that caches only model instances, it should recommend the factory."""
+    informer = SharedInformer(DegradedListerWatcher(FakeListerWatcher(WIDGETS), model=Widget))
+    async with FakeApiServer([WIDGETS]) as server, managing(server.api_client()) as manager:
+        with pytest.raises(TypeError, match=r"uses DegradedListerWatcher\(model=.*factory.informer"):
+            manager.controller(informer, Calls())
+
+
+@pytest.mark.parametrize(("max_bad", "max_entries", "warnings"), [(0, None, 1), (0, 5, 1), (5, 5, 0), (None, 5, 0)])
+async def test_ignored_max_bad_is_reported_once(max_bad, max_entries, warnings, caplog) -> None:
+    """When `max_bad` is not the limit of the informer's quarantine, it should cause one warning and not be enforced."""
+    source = FakeListerWatcher(WIDGETS)
+    source.create("x", {"timeout": "1"})
+    degraded = DegradedListerWatcher(source, model=Widget, quarantine=Quarantine(max_entries=max_entries))
+    async with SharedInformer(degraded, options=InformerOptions(max_bad=max_bad)) as informer:
+        await informer.wait_for_sync(timeout=5)
+        await informer.relist()
+    assert caplog.text.count(f"Quarantine(max_entries={max_bad})") == warnings
