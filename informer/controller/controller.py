@@ -170,8 +170,7 @@ class Controller(Runner, Generic[M]):
         `Requeue.DONE`. `finalize` also runs for a quarantined object, which would otherwise be stuck in Terminating.
         It then receives a `QuarantinedObject`, which has the key, UID and metadata.
 
-        Call this right after `Manager.controller`. If the controller is already running, an existing object gets the
-        finalizer only at its next reconcile, and is not cleaned up if it is deleted before then.
+        If the controller is already running, every existing object is reconciled again, so that it gets the finalizer.
 
         Args:
             name: The finalizer's name, qualified with a domain of yours, such as `websites.example.test/dns`.
@@ -212,6 +211,9 @@ class Controller(Runner, Generic[M]):
             )
         self._finalizer, self._formerly, self._finalize = name, former, finalize
         self._unselected.finalizers, self._unselected.finalizes = former | {name}, unselected
+        if self.started:
+            for key in self._all_keys():
+                super().add(key)
         return self
 
     def on_deleted(self, function: Callable[[M], object], /) -> Self:

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from tests.controller.managing import Calls, managing
+from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, website
 
 NAME = "example.test/dns"
@@ -93,3 +93,21 @@ async def test_finalizer_is_restored_only_if_another_client_removed_it(server, r
     ):
         await asyncio.sleep(5)
     assert server.objects(WEBSITES)[0]["metadata"].get("finalizers", []) == expected
+
+
+async def test_late_finalizer_covers_existing_objects(server):
+    """When a finalizer is registered on a running controller, it should clean up both an object that is deleted later
+    and one that is already terminating.
+    """
+    server.create(CONFIG_MAPS, named("shop/live"))
+    server.create(CONFIG_MAPS, named("shop/terminating", finalizers=[NAME]))
+    server.delete(CONFIG_MAPS, "terminating", namespace="shop")
+    cleanups = Calls()
+    async with managing(server.api_client()) as manager:
+        controller = manager.controller(manager.factory.informer(CONFIG_MAPS), Calls())
+        await asyncio.sleep(10)
+        controller.finalizer(NAME, cleanups)
+        await asyncio.sleep(1)
+        server.delete(CONFIG_MAPS, "live", namespace="shop")
+        await asyncio.sleep(1)
+    assert (cleanups, len(server.objects(CONFIG_MAPS))) == (["shop/terminating", "shop/live"], 0)
