@@ -424,3 +424,31 @@ async def test_apply_recreates_a_deleted_object_that_had_another_controller(serv
         await step(applying(LABELLED, owned=False))
         server.delete(CONFIG_MAPS, "c", namespace="shop")
         assert owners(await step(applying(owned=False, adopt=False))) == []
+
+
+@every_cache
+@pytest.mark.parametrize("first", [{"adopt": False}, {}], ids=str)
+@pytest.mark.parametrize("is_theirs", [True, False])
+async def test_apply_warns_if_a_name_only_apply_has_bypassed_adopt_false(server, caplog, setup, first, is_theirs):
+    """When `apply(adopt=False)` follows a name-only apply, it should write, and warn if another client made the object."""
+    async with stepping(server, setup) as step:
+        if is_theirs:
+            server.create(CONFIG_MAPS, THEIRS)
+        else:
+            await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
+        await step(applying(NAME_ONLY, owned=False, **first))
+        caplog.clear()
+        found = await step(applying(LABELLED, adopt=False))
+    assert found.metadata.labels == {"a": "b"}
+    assert caplog.text.count("shop/c may belong to another client") == is_theirs
+
+
+@every_cache
+async def test_restoring_a_replaced_child_is_not_reported_as_foreign(server, caplog, setup):
+    """When a user replaces every field of the operator's own object, it should be restored without an ownership warning."""
+    async with stepping(server, setup) as step:
+        await step(applying(config_map(), adopt=False))
+        server.update(CONFIG_MAPS, THEIRS)
+        await asyncio.sleep(1)
+        assert (await step(applying(config_map(), adopt=False)))["data"] == {"a": "b"}
+    assert "another client" not in caplog.text

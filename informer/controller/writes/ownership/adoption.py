@@ -180,6 +180,20 @@ def report_adoption(reconcile: ReconcileWriter, resource: Resource, key: str) ->
         reconcile.writer.events.record(reconciled.resource, reconciled.object, "Adopted", text, warning=True)
 
 
+def warn_if_not_ours(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, *, shared: bool) -> None:
+    """Warn once per resource if an object has passed `adopt=False` only because of an earlier name-only apply."""
+    controller = controller_of(references_of(obj))
+    if obj.uid == reconcile.uid or (controller and controller["uid"] == reconcile.uid):
+        return
+    if _has_our_fields(reconcile, obj, shared=shared):
+        return
+    reconcile.writer.warn_once(
+        f"{resource} {obj.key} may belong to another client, but apply(adopt=False) writes to it, because it follows an"
+        " apply of only the name. To protect such objects, remove the name-only apply",
+        same_as=("not ours", resource),
+    )
+
+
 def warn_if_still_owned(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
     """Warn once per resource if an apply with `owned=False` has left the owner reference that was set at creation."""
     if not any(one.uid == reconcile.uid for one in obj.metadata.owner_references):
