@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from informer.controller.failures import NotAsyncError, RetryError, most_serious, require_awaitable, retry_delay
-from informer.controller.leaderelection.elector import Leadership, NotLeaderError
+from informer.controller.leaderelection.elector import Leadership, NotLeaderError, has_ended
 from informer.controller.workqueue import Backoff
 from informer.core.errors import ApiError
 from informer.core.tasks import TaskGroup
@@ -59,13 +59,13 @@ class LeaderTask:
             if error is None:
                 return
             if self._closing.is_set() or isinstance(error, NotAsyncError):
-                self._log_failure(error, "it is not started again", first=True)
+                self._log_failure(error, leadership, "it is not started again", first=True)
                 return
             failures = 1 if clock() - self._called_at > _BACKOFF.maximum else failures + 1
             asked = retry_delay(error)
             delay = _BACKOFF.delay(failures) if asked is None else max(asked, _BACKOFF.initial)
             follows = f"failure {failures} in a row; it starts again in {delay:.1f} s"
-            self._log_failure(error, follows, first=failures == 1)
+            self._log_failure(error, leadership, follows, first=failures == 1)
             wait = partial(asyncio.sleep, delay)
 
     async def _call(self, leadership: Leadership, wait: Callable[[], Awaitable[None]]) -> Exception | None:
@@ -78,8 +78,8 @@ class LeaderTask:
             return most_serious(error)
         return None
 
-    def _log_failure(self, error: Exception, follows: str, *, first: bool) -> None:
-        if isinstance(error, NotLeaderError):
+    def _log_failure(self, error: Exception, leadership: Leadership, follows: str, *, first: bool) -> None:
+        if isinstance(error, NotLeaderError) and has_ended(leadership):
             return  # `Manager.run` reports the lost leadership once, for all tasks.
         if first:
             self._has_logged_traceback = False

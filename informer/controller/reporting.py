@@ -9,7 +9,7 @@ from attrs import frozen
 from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.failures import TerminalError, is_expected, is_namespace_terminating, is_race
-from informer.controller.leaderelection.elector import NotLeaderError
+from informer.controller.leaderelection.elector import NotLeaderError, has_ended
 from informer.controller.run import RunTimeoutError
 from informer.controller.workqueue import WorkItem
 from informer.controller.writes.reconcile_writer import ReconcileWriter
@@ -65,7 +65,7 @@ class Reporter:
     def _log_failure(
         self, item: WorkItem[str], error: Exception, writes: ReconcileWriter, delay: float | None, *, deleted: bool
     ) -> None:
-        if isinstance(error, NotLeaderError):
+        if isinstance(error, NotLeaderError) and has_ended(writes.writer.leadership):
             return  # `Manager.run` reports the lost leadership once, for all reconciles.
         sensitive = self.sensitive
         first_race = is_race(error) and writes.history.races == 1

@@ -10,8 +10,9 @@ import pytest
 from kubernetes_asyncio.client import ApiException
 
 from informer import ApiError, Resource
-from informer.controller import Condition, RetryError, TerminalError
+from informer.controller import Condition, NotLeaderError, RetryError, TerminalError
 from informer.testing import faults, match
+from tests.controller.managing import managing
 from tests.controller.operating import (
     CONFIG_MAPS,
     WEBSITES,
@@ -181,3 +182,19 @@ async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
     first, second = (one.time for one in server.requests if one.method == "PATCH")
     assert second - first == pytest.approx(seconds, abs=0.1)
     assert max(failures) == (seconds > 30)
+
+
+@pytest.mark.parametrize("elect", [False, True])
+async def test_lost_lease_of_another_elector_is_logged(server, caplog, elect):
+    """When a reconcile or a task raises NotLeaderError while its manager is the leader, it should be logged as an error."""
+
+    async def work(*_):
+        raise NotLeaderError("another Lease")
+
+    async with managing(server.api_client(), elect=elect) as manager:
+        manager.controller(manager.factory.informer(WEBSITES), work)
+        manager.task(work, name="consume")
+        await asyncio.sleep(1)
+    assert {record.levelname for record in caplog.records} == {"ERROR"}
+    assert "shop/a failed: NotLeaderError: another Lease" in caplog.text
+    assert "task consume failed: NotLeaderError: another Lease" in caplog.text

@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Protocol
 
 from informer.client.http import api_client
+from informer.client.http.lazy_client import current_client
 from informer.client.lister_watcher import CallsApi
 from informer.controller.leaderelection.blocking import BlockedLoop
 from informer.controller.leaderelection.clock import LeaseClock
@@ -72,6 +73,15 @@ class Leadership(Protocol):
         """
 
 
+def has_ended(leadership: Leadership) -> bool:
+    """Return whether a term is over. If it is not, a `NotLeaderError` must have come from another elector."""
+    try:
+        leadership.check()
+    except NotLeaderError:
+        return True
+    return False
+
+
 class LeaderElector:
     """Elects one leader among several processes, using a Lease that is compatible with client-go's.
 
@@ -91,6 +101,7 @@ class LeaderElector:
             unless the client has a custom session.
         name: The name of the Lease. All candidates must use the same name, and nothing else may use it.
         namespace: The namespace of the Lease. The default is the pod's namespace, or `default` outside a cluster.
+            A kubeconfig's namespace is ignored, with a warning if the client comes from `informer.connect`.
         identity: This process's `holderIdentity`. The default is the host name with a random suffix.
         lease_duration: The number of whole seconds that a standby waits after the last renewal that it saw.
         renew_deadline: The number of seconds after the last renewal at which the leader gives up.
@@ -143,6 +154,8 @@ class LeaderElector:
         self._on_fatal = on_fatal
         self._on_reconnect: Callable[[], object] = lambda: None
         self._gives_way: Callable[[], bool] = lambda: False
+        if not namespace and not _pod_namespace():
+            _warn_of_ignored_namespace(self._api, name)
 
     def __repr__(self) -> str:
         return f"LeaderElector({self._namespace}/{self._name}, identity={self.identity!r})"
@@ -462,7 +475,26 @@ class Watchdog:
 
 def own_namespace() -> str:
     """Return the namespace of this process's pod, or `default` outside a cluster."""
+    return _pod_namespace() or "default"
+
+
+def _pod_namespace() -> str:
     try:
-        return _NAMESPACE_FILE.read_text().strip() or "default"
+        return _NAMESPACE_FILE.read_text().strip()
     except OSError:
-        return "default"
+        return ""
+
+
+def _warn_of_ignored_namespace(api: CallsApi, name: str) -> None:
+    """Warn if the kubeconfig names a namespace other than `default`, where a deployed replica may have its own Lease.
+
+    The Lease cannot follow the kubeconfig, because replicas of earlier releases would keep competing in `default`.
+    """
+    namespace = getattr(current_client(api), "namespace", None)  # Only the library's own clients know it.
+    if isinstance(namespace, str) and namespace not in {"", "default"}:
+        _log.warning(
+            "the lease default/%s is not in the kubeconfig's namespace %s, so a replica that is deployed there would be"
+            " a second leader. To choose the namespace, use a LeaderElector with namespace=",
+            name,
+            namespace,
+        )

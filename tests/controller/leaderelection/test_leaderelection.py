@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import doctest
+import json
 import logging
 import random
 import re
@@ -20,7 +21,7 @@ from typing import Any
 import pytest
 
 from informer import Resource
-from informer.controller import LeaderElector, Leadership, NotLeaderError
+from informer.controller import LeaderElector, Leadership, Manager, NotLeaderError
 from informer.controller.leaderelection import elector as leaderelection
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_client
@@ -696,6 +697,32 @@ async def test_defaults_are_a_unique_identity_and_the_pods_namespace(
         file.write_text("shop\n")
         monkeypatch.setattr(leaderelection, "_NAMESPACE_FILE", file)
         assert "shop/operator" in repr(LeaderElector(api, "operator"))
+
+
+@pytest.mark.parametrize("lazy_api", [False, True])
+@pytest.mark.parametrize(("context", "pod", "warnings"), [("ops", "", 1), ("default", "", 0), ("ops", "default", 0)])
+async def test_ignored_kubeconfig_namespace_is_reported(
+    server, tmp_path, monkeypatch, caplog, lazy_api, context, pod, warnings
+):
+    """When the Lease falls back to `default` outside a cluster although the kubeconfig names another namespace, it should
+    stay there and cause one warning. An explicit namespace should cause none.
+    """
+    kubeconfig = server.kubeconfig(tmp_path / "kubeconfig")
+    config = json.loads(kubeconfig.read_text())
+    config["contexts"][0]["context"]["namespace"] = context
+    kubeconfig.write_text(json.dumps(config))
+    monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
+    monkeypatch.setattr(leaderelection, "_NAMESPACE_FILE", tmp_path / "namespace")
+    if pod:
+        (tmp_path / "namespace").write_text(pod)
+
+    manager = Manager("operator", leader_election=True, lazy_api=lazy_api, port=None, handle_signals=False)
+    await manager.start()
+    await asyncio.sleep(10)
+    LeaderElector(manager.api, "operator", namespace="default")
+    await manager.stop()
+    assert [lease["metadata"]["namespace"] for lease in server.objects(LEASES)] == ["default"]
+    assert caplog.text.count("is not in the kubeconfig's namespace") == warnings
 
 
 # ---------------------------------------------------------------- the end of the process
