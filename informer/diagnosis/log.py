@@ -33,6 +33,7 @@ _COLOUR = re.compile(rb"\x1b\[[0-9;]*[mK]")
 _LONE_RETURN = re.compile(rb"\r(?=[^\r\n])")
 _LIST_KIND = re.compile(rb'"kind\\*": ?\\*"([A-Z]\w{0,62}List)\\*"')
 _SPACE = " \t\r\n│".encode()
+_NO_BREAK_SPACE = "\N{NO-BREAK SPACE}".encode()
 _KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
 _KEYWORD = max(map(len, _KEYWORDS))
 _CHAIN, _LOCATION = b"referencechain", b"at[Source"
@@ -139,6 +140,8 @@ class Log:
                 too_long = not end
             whole, end, rest = (rest + block).rpartition(b"\n")
             whole = _LONE_RETURN.sub(b"\n", _COLOUR.sub(b"", whole))
+            if _NO_BREAK_SPACE in whole:
+                whole = b"\n".join(map(_with_plain_spaces, whole.split(b"\n")))
             flat = tail + whole.translate(None, _SPACE)
             keywords, tail = [word for word in _KEYWORDS if word in flat], flat[-_KEYWORD:]
             for line in whole.split(b"\n") if end else ():
@@ -149,6 +152,20 @@ class Log:
             if len(rest) > MAX_LINE:
                 self.skipped += 1
                 rest, too_long = b"", True
+
+
+def _with_plain_spaces(line: bytes) -> bytes:
+    """Restore the spaces that became no-break spaces when a line was copied from a browser or a chat.
+
+    Such a line has no plain space left, or has a no-break space inside an error's keyword. Any other line is returned
+    unchanged, because its no-break space may be the very character that makes a value invalid.
+    """
+    restored = line.replace(_NO_BREAK_SPACE, b" ")
+    if b" " not in line:
+        return restored
+    before = line.translate(None, _SPACE)
+    after = restored.translate(None, _SPACE)
+    return restored if any(word in after and word not in before for word in _KEYWORDS) else line
 
 
 def _with_list_kind(clues: Clues, list_kind: str) -> Clues:

@@ -159,3 +159,18 @@ def test_escaped_emoji_is_decoded(escaped: str, form: str) -> None:
     """
     (clues,) = errors_in(FORMS[form](rf'time: invalid duration "\xc3\xa9{escaped}"'))
     assert clues.value == "é\U0001f600"
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_copied_log_with_no_break_spaces(form: str) -> None:
+    """When copying has turned the spaces of a log into no-break spaces, it should yield the same errors."""
+    for text, clues in ERRORS:
+        assert errors_in(FORMS[form](text).replace(" ", "\xa0")) == [clues]
+
+
+def test_line_with_both_kinds_of_space() -> None:
+    """When a line also has plain spaces, it should lose the no-break spaces of the error's wording, but keep one that
+    occurs only in the invalid value.
+    """
+    assert errors_in(f"{TIME} " + WEEK.replace(" ", "\xa0")) == errors_in(WEEK)
+    assert [clues.value for clues in errors_in('time: invalid duration "\xa01h"')] == ["\xa01h"]
