@@ -4,14 +4,14 @@ The rules come in two forms: for the CRD's schema, and as a ValidatingAdmissionP
 CRD. Both allow an update of an already invalid object if the invalid field is unchanged. Otherwise nobody could
 label the object or remove its finalizer. The CRD's rules allow this only from Kubernetes 1.30. For a path with `[*]`,
 the policy requires the whole list or map to be unchanged. For a required field outside of any list or map, the policy
-allows the update if the field was absent, but not if it is null.
+allows the update if the field was already absent or null.
 """
 
 from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
@@ -21,6 +21,7 @@ from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import INT_OR_STRING
 from informer.cli import cel, render
 from informer.cli.errors import CommandError, one_line
+from informer.codec.json_patch import PatchError, json_patch
 from informer.core.fix_commands import pointer
 from informer.core.resource import Resource
 
@@ -129,6 +130,28 @@ def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
     return "\n".join([*(f"# {line}".rstrip() for line in comments), render.as_yaml(rules.policy, rules.binding)])
 
 
+def deleted_by(patch: Sequence[Mapping[str, Any]], crd: Mapping[str, Any]) -> list[str]:
+    """Return the rules that a CRD would lose through a patch that was built for another revision of that CRD."""
+    try:
+        patched = json_patch(crd, [dict(operation) for operation in patch])
+    except PatchError:
+        return []  # kubectl reports this, and changes nothing.
+    return sorted(rule for _, rule in set(_rules_in(crd)) - set(_rules_in(patched)))
+
+
+def _rules_in(node: object, path: tuple[object, ...] = ()) -> Iterator[tuple[object, str]]:
+    """Yield the location and the expression of each validation rule in a CRD."""
+    if isinstance(node, list):
+        for index, item in enumerate(node):
+            yield from _rules_in(item, (*path, index))
+    elif isinstance(node, Mapping):
+        for name, value in node.items():
+            if name == _RULES and isinstance(value, list):
+                yield from ((path, one["rule"]) for one in value)
+            else:
+                yield from _rules_in(value, (*path, name))
+
+
 def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
     rule = cel.expression("object", schema, one.check.steps, one.kind, allow=one.check.allow)
     # Unlike a CRD's rules, a policy has no validation ratcheting, so add a condition that allows an unchanged field.
@@ -141,8 +164,19 @@ def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
             present, place = cel.untyped_member(place, str(step))  # noqa: PLW2901 - one step further down
             conditions.append(present)
         places.append(place)
-    last = f"!({conditions.pop()})" if missing else " == ".join(places)
+    if not missing:
+        last = " == ".join(places)
+    elif _may_be_null(schema, steps):
+        last = f"!({conditions.pop()} && dyn({places[0]}) != null)"
+    else:
+        last = f"!({conditions.pop()})"
     return f"({' && '.join([*conditions, last])}) || {rule}"
+
+
+def _may_be_null(schema: Mapping[str, Any], steps: Sequence[str | None]) -> bool:
+    """Return False for a declared field that is not nullable, because the API server prunes its null."""
+    _, node, undeclared = cel.descend(schema, steps)
+    return bool(undeclared or node.get("nullable"))
 
 
 def _schema(crd: Mapping[str, Any], resource: Resource) -> tuple[int, Mapping[str, Any]]:

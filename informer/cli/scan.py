@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 import sys
+from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
+from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import open_places, version_schema
 from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
+from informer.cli.checks import fetch_crd
 from informer.cli.errors import CommandError, one_line
 from informer.cli.model import find_model, reading
-from informer.cli.target import ScanScope, kubectl_hint, open_scope
+from informer.cli.target import ScanScope, kubectl_hint, open_scope, print_report
 from informer.cli.unreadable import Search
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
@@ -35,6 +40,8 @@ async def run(options: argparse.Namespace) -> int:
             if hint and options.output != "json":
                 print(f"# {hint}")
             print(rules.text(options.check, scope.resource, scope.crd, as_json=options.output == "json"))
+            if options.crd_file:
+                await _warn_of_deleted_rules(options, scope)
             return 0
         try:
             return await _scan(options, scope, model)
@@ -44,11 +51,44 @@ async def run(options: argparse.Namespace) -> int:
             return await _name_unreadable(options, scope, error)
 
 
+async def _warn_of_deleted_rules(options: argparse.Namespace, scope: ScanScope) -> None:
+    """Print a note if the patch, which is built for the CRD in a file, would delete rules of the cluster's CRD."""
+    patch = rules.make(options.check, scope.resource, scope.crd).patch
+    if not patch:
+        return
+    try:
+        installed = await fetch_crd(scope.api, scope.resource, scope.cluster)
+    except CommandError:
+        risk = "may delete rules of the cluster's CRD, which could not be read"
+    else:
+        deleted = rules.deleted_by(patch, installed)
+        if not deleted:
+            return
+        risk = f"would delete rules that only the cluster's CRD has ({one_line('; '.join(deleted))})"
+    print(f"note: the patch {risk}; for a patch that keeps them, omit --crd-file", file=sys.stderr)
+
+
+def _unchecked_maps(asked: Iterable[CheckOption]) -> list[CheckOption]:
+    """Return a `required` check for each map of labels or annotations of which only a key is required.
+
+    `required` ignores a field whose parent is absent. That suits an optional section of a spec, but whoever requires a
+    label also means the objects that have no labels at all.
+    """
+    required = [tuple(one.check.steps) for one in asked if one.kind == "required"]
+    parents = dict.fromkeys(steps[:-1] for steps in required if steps[:-1] not in required)
+    maps = [steps for steps in parents if steps[-2:] in {("metadata", "labels"), ("metadata", "annotations")}]
+    return [CheckOption.of("required", path_text(steps), ()) for steps in maps]
+
+
 async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) -> int:
     unseen = UnseenPaths(one.check for one in options.check)
+    maps = _unchecked_maps(options.check)
+    skipped: Counter[str] = Counter()
 
     def look(obj: KubeObject) -> Sequence[Problem]:
         unseen.look_into(obj.raw)
+        with suppress(ValueError):  # The user's own checks report invalid JSON.
+            skipped.update(one.check.path for one in maps if any(one.check(obj)))
         return ()
 
     with reading(model, scope.resource) as reader:
@@ -62,6 +102,9 @@ async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) ->
         await scope.explain_nothing()
     for note in _notes(report, unseen, scope, checked=bool(by)):
         print(f"note: {note}", file=sys.stderr)
+    for path, count in skipped.items():
+        objects, check = render.count(count, "object"), shlex.quote(f"required:{path}")
+        print(f"note: `required` skipped {objects} without {path}; add --check {check}", file=sys.stderr)
     return 1 if report.bad or report.unidentifiable else 0
 
 
@@ -91,7 +134,7 @@ def _print(
         return
     context, server = scope.api.context, str(scope.api.configuration.host)
     found = render.as_dict(report, scope.resource, scope.namespace, context=context, server=server) | members
-    print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
+    print_report(options, found)
 
 
 def _checked_by(options: argparse.Namespace) -> str:

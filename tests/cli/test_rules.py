@@ -231,3 +231,10 @@ def test_line_break_in_a_field_name_cannot_escape_a_yaml_comment() -> None:
     """
     asked = [parse_check("duration:spec.a"), parse_check('duration:spec["x\\nkind: Pod"]')]
     assert len(kube_yaml.load_all(rules.text(asked, RESOURCE, crd({"a": TEXT})))) == 2
+
+
+@pytest.mark.parametrize("nullable", [True, False])
+def test_policy_tolerates_a_stored_null(nullable: bool) -> None:
+    """When a required field is nullable, it should count as already missing if the old object has a null there."""
+    (validation,) = make({"a": TEXT | {"nullable": nullable}}, "required:spec.a").policy["spec"]["validations"]
+    assert ("!(has(oldObject.spec.a) && dyn(oldObject.spec.a) != null)" in validation["expression"]) is nullable

@@ -507,3 +507,14 @@ async def test_python_client_error_gets_a_command_that_finds_the_object(server: 
     assert "nothing was searched" in said
     command = said.partition("and the field: ")[2].partition(";")[0]
     assert fields((await cli(*command.split(), "-o", "json")).json["bad"]) == ["a spec.containers"]
+
+
+@pytest.mark.parametrize("selector", [("-l", "!other"), ("--field-selector", "metadata.name!=b")], ids=str)
+async def test_repeated_check_keeps_the_selector(server: FakeApiServer, cli: Cli, selector: tuple[str, str]) -> None:
+    """When a search has a selector, it should print a command that finds the same objects and no others."""
+    server.create(NODEPOOLS, pool("a", "1w"))
+    server.create(NODEPOOLS, pool("b", "1w", labels={"other": "team"}))
+    found = await cli("scan", "--error", LIST + WEEK, *selector)
+    (command,) = [line for line in found.out.splitlines() if line.startswith("  kube-informer scan")]
+    again = await cli(*shlex.split(command)[1:], "-o", "json")
+    assert fields(again.json["bad"]) == ["a spec.nodeDrainTimeout"]

@@ -260,3 +260,29 @@ async def test_the_policy_lets_unchanged_values_pass(core: Cluster, printed: Any
         await edit({"spec": {"drainTimeout": "5m"}})
         with pytest.raises(ApiException, match="timeout must be a duration"):
             await edit({"spec": {"groups": [{"timeout": "2"}]}})
+
+
+@pytest.mark.parametrize("path", ["waitTimeout", "free.name", "free.a-b"])
+async def test_the_policy_lets_a_stored_null_pass(core: Cluster, printed: Any, path: str) -> None:
+    """When a required field is null in a stored object, the policy should allow labelling and fixing that object, and
+    should reject a new null.
+    """
+
+    def spec(value: Any) -> Any:
+        for name in reversed(path.split(".")):
+            value = {name: value}
+        return value
+
+    resource = await core.widgets(schema=SCHEMA)
+    namespace = await core.namespace()
+    await core.create(resource, {"metadata": {"name": "old", "namespace": namespace}, "spec": spec(None)})
+    old = ("-n", namespace, str(resource), "old")
+    set_null = json.dumps([{"op": "replace", "path": "/spec", "value": spec(None)}])
+
+    async with policy_applied(core, await printed(core, resource, f"required:spec.{path}")):
+        await in_force(core, resource, namespace, spec(None))
+        await core.kubectl("label", *old, "a=b")
+        assert (await core.get(resource, "old", namespace=namespace))["spec"] == spec(None)
+        await core.patch(resource, "old", {"spec": spec("1m")}, namespace=namespace)
+        with pytest.raises(AssertionError, match="denied request"):
+            await core.kubectl("patch", *old, "--type=json", "-p", set_null)
