@@ -12,9 +12,10 @@ from attrs import evolve, frozen
 
 from eviction.decide.arguments import require_member, require_pods
 from eviction.decide.backoff import needs_human
+from eviction.decide.budget_gate import BudgetGate
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
-from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal, unready_hint
+from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal, unready_hint
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
@@ -211,14 +212,12 @@ async def evict_node(
     if deadline.expired:
         return NodeResult(node, deadline.clamp(Requeue.NOW), (), throttle.peek(node))
     require_member("budgets", budgets, ("forget", "release_finished"), "a BudgetIndex", optional=True)
+    gate = BudgetGate(budgets, throttle, node)
+    gate.observe(refs)
     if all(pod.terminating for pod in refs):
         throttle.forget(node)
-        if budgets is not None:
-            budgets.forget(node)
         done = tuple(EvictResult(pod, Outcome.TERMINATING) for pod in refs)
         return NodeResult(node, deadline.clamp(Requeue.DONE), done, None)
-    if budgets is not None:
-        budgets.release_finished(node, refs)
     require_member("metrics", metrics, ("passed", "throttled"), "an EvictionMetrics", optional=True)
     permit = throttle.acquire(node)
     if not permit:
@@ -227,23 +226,10 @@ async def evict_node(
         return NodeResult(node, deadline.clamp(permit.requeue), (), permit)
     attempt = _Attempt(client, deadline, concurrency, metrics, grace_period)
     with permit:
-        mark = throttle.mark()
-        predicted: dict[PodRef, Refusal] = {}
-        if budgets is None:
-            results = await attempt.try_each(refs)
-        else:
-            budgets.forget(node)
-            predicted, results = await attempt.try_allowed(refs, budgets, started=throttle.now(), mark=mark)
+        results = await attempt.try_allowed(refs, gate)
         result = NodeResult(node, Requeue.DONE, tuple(results[pod] for pod in refs), None)
         _answer(permit, result)
-    if budgets is not None:
-        for pod, refusal in result.blocked.items():
-            if refusal.kind in BUDGET_KINDS:
-                budgets.waiting(node, pod, since=mark)
-        recheck_in = budgets.recheck_in(predicted)
-        # If every rejection was only predicted, retry at the next probe instead of waiting for a full interval.
-        if recheck_in is not None and len(predicted) == len(result.blocked):
-            throttle.release(node, min_gap=recheck_in)
+    gate.finish(result.blocked)
     if metrics is not None:
         metrics.passed(node, blocked=bool(result.blocked))
     return evolve(result, requeue=deadline.clamp(permit.requeue))
@@ -288,38 +274,18 @@ class _Attempt:
                 results.setdefault(pod, EvictResult(pod, Outcome.REFUSED, Refusal(RefusalKind.TRANSIENT, text)))
         return results
 
-    async def try_allowed(
-        self, pods: list[PodRef], budgets: BudgetIndex, *, started: float, mark: int
-    ) -> tuple[dict[PodRef, Refusal], dict[PodRef, EvictResult]]:
-        """Evict the pods that their PDBs are expected to allow, and skip the others.
-
-        Returns:
-            The predicted rejection of each skipped pod, and the results for all pods.
-        """
+    async def try_allowed(self, pods: list[PodRef], gate: BudgetGate) -> dict[PodRef, EvictResult]:
+        """Evict the pods that the gate lets through, and return the results for all pods."""
         results: dict[PodRef, EvictResult] = {}
-        predicted = budgets.predict_refusals(pods)
-        if len(predicted) < len(pods):
-            # At least one eviction will be sent, and its rejection would delay the whole node for an interval. A cached
-            # status from before this attempt would expire during that delay, so do not trust it, and probe its PDB now.
-            predicted = budgets.predict_refusals(pods, since=started)
-        while asked := [pod for pod in pods if pod not in predicted and pod not in results]:
-            answers = await self.try_each(asked)
-            results |= answers
-            for pod, result in answers.items():
-                if result.outcome in (Outcome.EVICTED, Outcome.REFUSED):
-                    budgets.learn_answer(pod, result.refusal, since=mark)
-            if self.deadline.expired or all(_holds_back_skipped_pods(result) for result in answers.values()):
-                break
-            # Predict again for the skipped pods. A successful eviction may show that a PDB allows more than its cached
-            # status says, and a pod that was already deleted or that admission control denied used up no disruption.
-            predicted = budgets.predict_refusals(predicted, since=started)
-        results |= {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in predicted.items()}
-        return predicted, results
-
-
-def _holds_back_skipped_pods(result: EvictResult) -> bool:
-    """Return whether the other pods of this pod's PDB would fare no better: the PDB blocks, or the server is failing."""
-    return result.refusal is not None and result.refusal.kind in BUDGET_KINDS | UNANSWERED
+        batch = gate.first_batch(pods)
+        while batch:
+            tried = await self.try_each(batch)
+            results |= tried
+            responses = {
+                pod: one.refusal for pod, one in tried.items() if one.outcome in (Outcome.EVICTED, Outcome.REFUSED)
+            }
+            batch = gate.next_batch(responses, is_out_of_time=self.deadline.expired)
+        return results | {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in gate.skipped.items()}
 
 
 def _answer(permit: Permit, result: NodeResult) -> None:

@@ -1,0 +1,99 @@
+"""Consult a `BudgetIndex` on behalf of one call of `evict_node`. This module does no I/O.
+
+1. Before the throttle is asked, tell the index which pods the node has now (`observe`).
+2. With a permit, choose the pods to evict, and skip those that a PodDisruptionBudget (PDB) would block (`first_batch`).
+3. Correct the index from the responses, which may let some of the skipped pods through (`next_batch`).
+4. Once the throttle knows the result, register the node with the PDBs that still block it (`finish`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+
+from attrs import define, field
+
+from eviction.decide.budget_index import BudgetIndex
+from eviction.decide.pods import PodRef
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal
+from eviction.decide.throttle import EvictionThrottle
+
+
+@define
+class BudgetGate:
+    """Decides which of a node's pods get an eviction request. Without an index, all of them do.
+
+    Attributes:
+        skipped: The pods that have been in no batch so far, each with the rejection that is expected.
+    """
+
+    _index: BudgetIndex | None
+    _throttle: EvictionThrottle
+    _node: Hashable
+    skipped: dict[PodRef, Refusal] = field(factory=dict, init=False)
+    _batch: list[PodRef] = field(factory=list, init=False)
+    _untried: list[PodRef] = field(factory=list, init=False)  # in the caller's order, unlike `skipped`
+    _mark: int = field(default=0, init=False)
+    _started_at: float = field(default=0.0, init=False)
+
+    def observe(self, pods: list[PodRef]) -> None:
+        """Unregister the node if it has no pod left to evict, or release it if a blocked pod has finished."""
+        if self._index is None:
+            return
+        if all(pod.terminating for pod in pods):
+            self._index.forget(self._node)
+        else:
+            self._index.release_finished(self._node, pods)
+
+    def first_batch(self, pods: list[PodRef]) -> list[PodRef]:
+        """Begin the attempt, and return the pods that their PDBs are expected to allow, or that serve as probes."""
+        self._mark = self._throttle.mark()
+        if self._index is None:
+            return pods
+        self._index.forget(self._node)
+        self._started_at = self._throttle.now()
+        self.skipped = self._index.predict_refusals(pods)
+        if len(self.skipped) < len(pods):
+            # At least one eviction will be sent, and its rejection would delay the whole node for an interval. A cached
+            # status from before this attempt would expire during that delay, so do not trust it, and probe its PDB now.
+            self.skipped = self._index.predict_refusals(pods, since=self._started_at)
+        return self._take_batch(pods)
+
+    def next_batch(self, responses: Mapping[PodRef, Refusal | None], *, is_out_of_time: bool) -> list[PodRef]:
+        """Learn from the last batch, and return the skipped pods that are now worth a request.
+
+        Args:
+            responses: The rejection of each pod, or None if it was evicted. Pods that needed no eviction are left out.
+            is_out_of_time: Whether the deadline has expired, so that no further request may be sent.
+        """
+        if self._index is None:
+            return []
+        for pod, refusal in responses.items():
+            self._index.learn_answer(pod, refusal, since=self._mark)
+        if is_out_of_time or all(_holds_back(responses.get(pod)) for pod in self._batch):
+            return []
+        # Predict again for the skipped pods. A successful eviction may show that a PDB allows more than its cached
+        # status says, and a pod that was already deleted or that admission control denied used up no disruption.
+        self.skipped = self._index.predict_refusals(self.skipped, since=self._started_at)
+        return self._take_batch(self._untried)
+
+    def finish(self, blocked: Mapping[PodRef, Refusal]) -> None:
+        """Register the node to be woken by the PDBs that block it. The throttle must already be delaying the node."""
+        if self._index is None:
+            return
+        for pod, refusal in blocked.items():
+            if refusal.kind in BUDGET_KINDS:
+                self._index.waiting(self._node, pod, since=self._mark)
+        recheck_in = self._index.recheck_in(self.skipped)
+        # If every rejection was only predicted, retry at the next probe instead of waiting for a full interval.
+        if recheck_in is not None and len(self.skipped) == len(blocked):
+            self._throttle.release(self._node, min_gap=recheck_in)
+
+    def _take_batch(self, pods: list[PodRef]) -> list[PodRef]:
+        self._batch = [pod for pod in pods if pod not in self.skipped]
+        self._untried = [pod for pod in pods if pod in self.skipped]
+        return self._batch
+
+
+def _holds_back(refusal: Refusal | None) -> bool:
+    """Return whether the other pods of this pod's PDB would fare no better: the PDB blocks, or the server is failing."""
+    return refusal is not None and refusal.kind in BUDGET_KINDS | UNANSWERED
