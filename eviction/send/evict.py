@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import logging
 from collections.abc import Hashable, Iterable, Mapping
 from datetime import timedelta
 from types import MappingProxyType
@@ -19,10 +20,13 @@ from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal, unre
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
+from eviction.send.history import forget_history, history_of
 
 if TYPE_CHECKING:
     from eviction.decide.budget_index import BudgetIndex
     from eviction.metrics import EvictionMetrics
+
+_log = logging.getLogger("eviction.drain")
 
 
 class CallsApi(Protocol):
@@ -177,6 +181,9 @@ async def evict_node(
     This neither cordons the node nor waits for pods to terminate. After the deadline no request is sent, and
     requests that are in flight when it expires are cancelled. The caller decides what happens to the node then.
 
+    A rejection that needs a person, such as a missing RBAC permission, is logged as a warning on the logger
+    `eviction.drain`, once for each node until its cause changes. A PodDisruptionBudget's block is not logged.
+
     Args:
         api_client: An ApiClient of kubernetes-asyncio or of `kubernetes.aio`, or an API object such as `CoreV1Api`.
         node: The node's key in the throttle. Use `(name, uid)` if a node can be recreated under the same name.
@@ -216,6 +223,7 @@ async def evict_node(
     gate.observe(refs)
     if all(pod.terminating for pod in refs):
         throttle.forget(node)
+        forget_history(throttle, node)
         done = tuple(EvictResult(pod, Outcome.TERMINATING) for pod in refs)
         return NodeResult(node, deadline.clamp(Requeue.DONE), done, None)
     require_member("metrics", metrics, ("passed", "throttled"), "an EvictionMetrics", optional=True)
@@ -224,12 +232,17 @@ async def evict_node(
         if metrics is not None:
             metrics.throttled(permit.reason)
         return NodeResult(node, deadline.clamp(permit.requeue), (), permit)
+    history = history_of(throttle, node)
     attempt = _Attempt(client, deadline, concurrency, metrics, grace_period)
     with permit:
         results = await attempt.try_allowed(refs, gate)
         result = NodeResult(node, Requeue.DONE, tuple(results[pod] for pod in refs), None)
         _answer(permit, result)
     gate.finish(result.blocked)
+    if not result.blocked:
+        forget_history(throttle, node)
+    elif lasting := history.refusals_to_log(result.blocked):
+        _log.warning("%s; retrying will not help until the cause is fixed", _describe(node, lasting))
     if metrics is not None:
         metrics.passed(node, blocked=bool(result.blocked))
     return evolve(result, requeue=deadline.clamp(permit.requeue))

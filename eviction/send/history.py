@@ -1,0 +1,62 @@
+"""Remember what `evict_node` needs to know about a blocked node from one attempt to the next.
+
+The caller passes the same throttle to every call, so the histories live as long as that throttle. They are not stored
+inside it, because a throttle that is turned off keeps no keys.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Hashable, Mapping
+from contextlib import suppress
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from attrs import define
+
+from eviction.decide.backoff import NEEDS_HUMAN
+from eviction.decide.pods import PodRef
+from eviction.decide.refusal import UNANSWERED, Refusal, describe_refusal
+
+_MAX_NODES: Final = 10_000
+"""Bounds the histories of nodes that were deleted while they were blocked. Kubernetes supports 5,000 nodes."""
+
+_histories: WeakKeyDictionary[object, dict[Hashable, NodeHistory]] = WeakKeyDictionary()
+_lock: Final = threading.Lock()
+
+
+@define
+class NodeHistory:
+    """What earlier attempts have left behind for one node."""
+
+    _logged_causes: frozenset[str] = frozenset()
+
+    def refusals_to_log(self, blocked: Mapping[PodRef, Refusal]) -> Mapping[PodRef, Refusal]:
+        """Record an attempt, and return its rejections that need a person, unless all their causes have been logged."""
+        # This includes a 401, because the request has already been repeated with a fresh token.
+        lasting = {pod: refusal for pod, refusal in blocked.items() if refusal.kind in NEEDS_HUMAN}
+        # The API server quotes the pod's name, but one missing permission is the same cause for every pod.
+        causes = frozenset(describe_refusal(refusal).replace(f'"{pod.name}"', "") for pod, refusal in lasting.items())
+        has_new_cause = not causes <= self._logged_causes
+        # A request that failed or was skipped does not show that an earlier cause has been fixed.
+        is_conclusive = all(refusal.status and refusal.kind not in UNANSWERED for refusal in blocked.values())
+        if has_new_cause or is_conclusive:
+            self._logged_causes = causes
+        return lasting if has_new_cause else {}
+
+
+def history_of(throttle: object, node: Hashable) -> NodeHistory:
+    """Return the node's history, which is empty unless its last attempt was blocked."""
+    with _lock, suppress(TypeError):  # A test double of the throttle may not be usable as a weak key.
+        histories = _histories.setdefault(throttle, {})
+        histories[node] = histories.pop(node, NodeHistory())  # The least recently tried node comes first.
+        if len(histories) > _MAX_NODES:
+            del histories[next(iter(histories))]
+        return histories[node]
+    return NodeHistory()
+
+
+def forget_history(throttle: object, node: Hashable) -> None:
+    """Drop the history of a node that is no longer blocked."""
+    with _lock, suppress(TypeError, KeyError):
+        del _histories[throttle][node]

@@ -1,0 +1,69 @@
+"""What `evict_node` remembers about a blocked node between its attempts."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from eviction import EvictionThrottle, evict_node
+from eviction.send import history
+
+from .evicting import EVICTED, OVERLOAD, SEVERAL, FakeApi, Response, pdb_rejection, pod, status
+
+
+def forbidden(name: str = "a") -> Response:
+    return status(403, f'pods "{name}" is forbidden: cannot create resource "pods/eviction"')
+
+
+@pytest.mark.parametrize("interval", [30, 0])
+@pytest.mark.parametrize(
+    ("responses", "warnings"),
+    [
+        pytest.param([forbidden()] * 3, 1, id="unchanged"),
+        pytest.param([status(401, "Unauthorized")] * 3, 1, id="credentials"),
+        pytest.param([forbidden(), status(500), OVERLOAD, forbidden()], 1, id="an outage in between"),
+        pytest.param([forbidden(), SEVERAL, status(422, "denied by a policy")], 3, id="changing"),
+        pytest.param([forbidden(), EVICTED, forbidden(), pdb_rejection(), forbidden()], 3, id="recurring"),
+        pytest.param([pdb_rejection(), status(500), OVERLOAD], 0, id="temporary"),
+    ],
+)
+async def test_rejection_that_needs_a_person_is_logged_once(clock, caplog, interval, responses, warnings) -> None:
+    """When a rejection needs a person, it should be logged once for each node until its cause changes."""
+    throttle = EvictionThrottle(interval, clock=clock)
+    for response in responses:
+        for node in ("n1", "n2"):
+            await evict_node(FakeApi({"a": response}), node, [pod("a")], throttle=throttle)
+            clock.advance(300)
+    assert [message[:2] for message in caplog.messages] == ["n1", "n2"] * warnings
+
+
+async def test_warning_names_only_the_pods_that_need_a_person(throttle, clock, caplog) -> None:
+    """When a PDB blocks one pod and a permission is missing for others, it should warn once about the permission."""
+    api = FakeApi({"a": forbidden("a"), "b": forbidden("b"), "c": pdb_rejection()})
+    for name in "ab":
+        await evict_node(api, ("n1", "uid"), [pod(name), pod("c")], throttle=throttle)
+        clock.advance(30)
+    (record,) = caplog.records
+    assert (record.name, record.levelname) == ("eviction.drain", "WARNING")
+    assert record.getMessage() == (
+        'n1: 1 pod not evicted: default/a (forbidden: pods "a" is forbidden: cannot create resource "pods/eviction");'
+        " retrying will not help until the cause is fixed"
+    )
+
+
+async def test_a_double_of_the_throttle_needs_no_history(throttle, caplog) -> None:
+    """When the throttle is a test double that cannot be a weak key, it should still evict and warn."""
+    double = SimpleNamespace(acquire=throttle.acquire, mark=throttle.mark)
+    api = FakeApi({"a": forbidden()})
+    for name in "ab":
+        await evict_node(api, name, [pod(name)], throttle=double)
+    assert (len(api.evictions), len(caplog.records)) == (2, 1)
+
+
+def test_histories_are_bounded(throttle, monkeypatch) -> None:
+    """When blocked nodes keep being deleted, it should drop the histories that were used least recently."""
+    monkeypatch.setattr(history, "_MAX_NODES", 2)
+    kept, dropped, _, _ = (history.history_of(throttle, node) for node in "abac")
+    assert history.history_of(throttle, "a") is kept
+    assert history.history_of(throttle, "b") is not dropped
