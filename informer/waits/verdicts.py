@@ -10,7 +10,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, TypeVar, overload
 
-from attrs import define
+from attrs import define, evolve
 
 from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import CallsApi
@@ -71,6 +71,9 @@ async def wait_for(
     The wait lists and watches only this object, and retries failed requests with exponential backoff. It needs the
     RBAC verbs `list` and `watch`, which may be restricted by `resourceNames`. Without `watch`, it lists every 5 s.
 
+    It also polls an API without resource versions, such as `metrics.k8s.io`. If there is a timeout, only success ends
+    such a wait early: a missing object or an exception from the condition counts only at the timeout.
+
     Args:
         api_client: A client from `informer.connect`, an `ApiClient` of `kubernetes_asyncio` or `kubernetes.aio`, or an
             API object such as `BatchV1Api`.
@@ -111,7 +114,7 @@ async def wait_for(
         )
     observer = Observer(api, resource, name, namespace, model)
     wait = _ConditionWait(observer.subject, condition, wait_for_creation)
-    if await observer.run(wait.decide, timeout, recheck_period):
+    if await observer.run(wait.decide, timeout, recheck_period, preview=wait.preview):
         return instance_of(wait.latest)
     progress = "it does not exist" if wait.latest is None else summarize(wait.latest, resource)
     raise TimeoutError(f"{observer.subject} has not met the condition {_after(timeout)}: {progress}")
@@ -182,6 +185,21 @@ class _ConditionWait:
         if isinstance(seen, QuarantinedObject):
             raise QuarantinedError(seen)
         return await self._is_met(seen)
+
+    async def preview(self, seen: Observation) -> bool:
+        """Return whether the condition is met. Otherwise ignore this observation, even if `decide` would raise.
+
+        An API without resource versions computes its objects, so the metrics of a running pod, for example, can be
+        missing or incomplete for a while.
+        """
+        trial = evolve(self)
+        try:
+            met = await trial.decide(seen)
+        except Exception:  # noqa: BLE001 - if the cause lasts, `decide` raises it at the timeout
+            return False
+        if met:
+            self.latest = trial.latest
+        return met
 
     async def _decide_absent(self, final_state: KubeObject | None) -> bool:
         if self.latest is None:
