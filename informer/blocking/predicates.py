@@ -15,6 +15,7 @@ from typing import TypeVar
 from informer.core.loop_thread import CallBack
 from informer.core.tasks import create_task
 from informer.informers.shared_informer import SharedInformer
+from informer.informers.waiting import satisfies
 
 T = TypeVar("T")
 
@@ -37,7 +38,7 @@ async def wait_until(
         return False
 
     def is_satisfied_by(state: T | None) -> bool:
-        return bool(predicate(state))
+        return satisfies(predicate, state)
 
     recording = create_task(informer.wait_until(key, record, timeout=timeout))
     recording.add_done_callback(lambda _: wakeup.set())

@@ -181,8 +181,8 @@ class IndexData(Generic[T]):
         # Add before removing, so that another thread never misses the object under a value that has not changed.
         for value in found:
             self.buckets.setdefault(value, {})[key] = item
-        for value in before:
-            if value not in found:
+        if before and before != found:
+            for value in set(before).difference(found):
                 self._leave(value, key)
         if found:
             self.by_key[key] = found

@@ -56,7 +56,8 @@ class Cache(Generic[T]):
         self.synced = False
         self.ended = False
         self.version = ""
-        self._waiting: list[tuple[Callable[[], bool], asyncio.Future[Exception | None]]] = []
+        # The conditions of the pending `wait` calls, by the key that they depend on, or else under None.
+        self._waiting: dict[str | None, dict[asyncio.Future[Exception | None], Callable[[], bool]]] = {}
 
     # ------------------------------------------------------------------ what a reflector reports
 
@@ -80,7 +81,8 @@ class Cache(Generic[T]):
             if found:
                 self.recorder.event(_KINDS[kind], len(found))
         self.recorder.undecodable(len(state.quarantined) + state.unidentifiable)
-        self._advance(resource_version)
+        self.version = resource_version or self.version
+        self.wake()
         time_slice = TimeSlice(every=1)
         time_slice.begin()
         # Free the old objects in time slices, because freeing 100,000 at once blocks the event loop for tens of
@@ -114,7 +116,7 @@ class Cache(Generic[T]):
             self.handlers.put(deltas)
             for delta in deltas:
                 self.recorder.event(_KINDS[type(delta.change)])
-        self._advance(version)
+        self._advance(version, event.key)
 
     def bookmark(self, bookmark: Bookmark, /) -> None:
         """Record that the store is up to date as of the bookmark's version."""
@@ -123,11 +125,14 @@ class Cache(Generic[T]):
             self.recorder.undecodable(bookmark.unidentifiable)
         self._advance(bookmark.resource_version)
 
-    def _advance(self, version: str) -> None:
+    def _advance(self, version: str, changed_key: str | None = None) -> None:
+        """Record the version of a watch event, and evaluate only the conditions that this event can affect."""
         if version:
             self.version = version
         if self._waiting:
-            self.wake()
+            self._wake_for(None)
+            if changed_key is not None:
+                self._wake_for(changed_key)
 
     # ------------------------------------------------------------------ indexes, resync, waiting, end
 
@@ -196,26 +201,31 @@ class Cache(Generic[T]):
         """Return whether the store's `resourceVersion` is at least `version`."""
         return is_decimal(self.version) and int(self.version) >= version
 
-    async def wait(self, condition: Callable[[], bool]) -> None:
+    async def wait(self, condition: Callable[[], bool], *, key: str | None = None) -> None:
         """Wait until `condition()` is true. It is evaluated after every change of the cache, and its exceptions are
-        raised here.
+        raised here. If it depends on just one object, pass that object's `key` to skip the other watch events.
         """
         if condition():
             return
         done: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
-        entry = (condition, done)
-        self._waiting.append(entry)
+        conditions = self._waiting.setdefault(key, {})
+        conditions[done] = condition
         try:
             error = await done
         finally:
-            if entry in self._waiting:
-                self._waiting.remove(entry)
+            del conditions[done]
+            if not conditions:
+                del self._waiting[key]
         if error is not None:
             raise error
 
     def wake(self) -> None:
         """Evaluate the conditions of all pending `wait` calls, and wake those that are met."""
-        for condition, done in [*self._waiting]:
+        for key in [*self._waiting]:
+            self._wake_for(key)
+
+    def _wake_for(self, key: str | None) -> None:
+        for done, condition in [*self._waiting.get(key, {}).items()]:
             if done.done():
                 continue
             try:

@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
@@ -163,12 +164,12 @@ async def for_object(
         item = state.items.get(key)
         if cache.synced and key not in state.quarantined and item is not checked:
             checked, value = item, None if item is None else item.object
-            found = bool(predicate(value))
+            found = satisfies(predicate, value)
         return found or cache.ended
 
     try:
         async with asyncio.timeout(timeout) as timer:
-            await cache.wait(reached)
+            await cache.wait(reached, key=key)
     except TimeoutError:
         if not timer.expired():  # the predicate raised this error
             raise
@@ -182,3 +183,20 @@ async def for_object(
     if not found:
         raise InformerError(f"the informer of {scope.name} has ended")
     return value
+
+
+def satisfies(predicate: Callable[[T], object], state: T) -> bool:
+    """Return whether the predicate of `wait_until` is true of a state.
+
+    Raises:
+        TypeError: The predicate returned a coroutine, which is always truthy. Other awaitables are accepted, because
+            a predicate may look up a task, as in `lambda obj: tasks.get(obj.key)`.
+    """
+    result = predicate(state)
+    if inspect.iscoroutine(result):
+        result.close()  # otherwise Python also warns that it was never awaited
+        raise TypeError(
+            "the predicate of wait_until() must be synchronous, but it returned a coroutine;"
+            f" define {result.__qualname__} with def, not async def"
+        )
+    return bool(result)

@@ -177,7 +177,7 @@ def test_wait_until_checks_each_version_in_the_calling_thread(server, factory):
     found = pods.wait_until("default/a", is_second, timeout=SECONDS)
     assert (type(found), number(found)) == (Pod, "2")
     assert seen == [(value, threading.current_thread()) for value in (None, "1", "2")]
-    assert pods._twin.scopes[""].cache._waiting == []
+    assert pods._twin.scopes[""].cache._waiting == {}
 
 
 def test_zero_timeout_checks_the_predicate_once(pods):
@@ -377,3 +377,9 @@ def test_factory_cannot_remove_another_factorys_informer(client, factory, pods):
         other.remove_informer(pods)
     registration.wait_for_sync()
     assert len(pods._twin.handlers) == 1
+
+
+def test_wait_until_rejects_a_coroutine_as_the_result(pods):
+    """When a lambda passes the object to an async function, `wait_until` should raise TypeError instead of succeeding."""
+    with pytest.raises(TypeError, match="returned a coroutine"):
+        pods.wait_until("default/a", lambda obj: asyncio.sleep(0, obj), timeout=SECONDS)

@@ -779,10 +779,10 @@ async def test_waiters_are_woken_and_cleaned_up():
     assert [wait.done() for wait in waits] == [True, False, False]
     waits[1].cancel()
     await asyncio.sleep(0)
-    assert len(cache._waiting) == 1
+    assert len(cache._waiting[None]) == 1
     cache.bookmark(Bookmark("7"))
     await waits[2]
-    assert cache._waiting == []
+    assert cache._waiting == {}
 
 
 async def test_many_handlers_share_the_objects():
@@ -795,3 +795,22 @@ async def test_many_handlers_share_the_objects():
     stored = bench.cache.state.items["ns/a"].object
     for queue in (bench.queue, *others):
         assert [change.object is stored for change in drain(queue)] == [True]
+
+
+def test_updating_many_index_values_takes_linear_time():
+    """When an object with 1,000 index values is updated, it should compare each value only a few times."""
+    comparisons = itertools.count()
+
+    class Value(str):
+        __slots__ = ()
+        __hash__ = str.__hash__
+
+        def __eq__(self, other):
+            next(comparisons)
+            return super().__eq__(other)
+
+    index = IndexData("addresses", lambda first: map(Value, range(first, first + 1000)))
+    for first in (0, 1):
+        index.put(Item("a", "uid", str(first), {}, first))
+    assert next(comparisons) < 5000
+    assert set(index.buckets) == set(map(str, range(1, 1001)))

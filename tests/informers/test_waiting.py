@@ -300,3 +300,29 @@ async def test_predicate_error_reaches_only_the_caller_of_wait_until():
             await informer.wait_until("default/a", lambda _: next(iter(())))
         await asyncio.sleep(1)
         assert informer.health.state == "live"
+
+
+async def test_wait_until_rejects_a_coroutine_as_the_result():
+    """When a lambda passes the object to an async function, `wait_until` should raise TypeError instead of succeeding.
+    It should still treat a task as true.
+    """
+    async with SharedInformer(FakeListerWatcher(WIDGETS)) as informer:
+        with pytest.raises(TypeError, match="returned a coroutine; define sleep with def"):
+            await informer.wait_until("n/a", lambda obj: asyncio.sleep(0, obj), timeout=5)
+        assert await informer.wait_until("n/a", lambda _: asyncio.current_task(), timeout=5) is None
+
+
+async def test_an_event_concerns_only_the_waits_for_its_object(monkeypatch: pytest.MonkeyPatch):
+    """When 50 calls of `wait_until` wait for one object each, an event should be checked only against its own wait."""
+    source, checked = FakeListerWatcher(WIDGETS), []
+    async with SharedInformer(source) as informer:
+        await informer.wait_for_sync()
+        cache = informer.scopes[""].cache
+        wait = cache.wait
+        monkeypatch.setattr(cache, "wait", lambda met, **more: wait(lambda: checked.append(met) or met(), **more))
+        waits = asyncio.gather(*(informer.wait_until(f"n/w{number}", bool, timeout=5) for number in range(50)))
+        await asyncio.sleep(1)
+        checked.clear()
+        for number in range(50):
+            source.create(f"w{number}", namespace="n")
+        assert len(await waits) == len(checked) == 50
