@@ -19,6 +19,7 @@ For each write that contains an instance:
 
 5. The controller's encoder converts the instance to JSON (`encoded`, `pydantic/json.py`).
 6. `write_back` compares that JSON with the stored object, so that the request changes only what the caller changed.
+   For `Context.edit`, which knows exactly what the caller has read, `overlay` does that instead.
 
 `decode_errors` serves informers that use `decode=` instead of a model: it finds the field that an exception is about.
 `status` serves waits: it reads the conditions and counters of a `KubeObject`, a dict or a client's class.

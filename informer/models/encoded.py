@@ -21,6 +21,7 @@ class EncodedInstance(dict[str, Any]):
         reads_hyphens: A model reads the class, so a stored key with hyphens can be another spelling of a guessed key.
             For a class that is only written, that key is a different field.
         aliases: For a key, all the keys from which pydantic reads the same attribute.
+        alias_parents: For each attribute with a nested `AliasPath` that is None, the path of the map that would hold it.
     """
 
     def __init__(self, instance: object, fields: Mapping[str, Any] | Iterable[tuple[str, Any]] = ()) -> None:
@@ -32,6 +33,7 @@ class EncodedInstance(dict[str, Any]):
         self.guessed: dict[str, str] = {}
         self.reads_hyphens = False
         self.aliases: dict[str, Sequence[str]] = {}
+        self.alias_parents: list[Sequence[str]] = []
 
     def key_in(self, stored: Mapping[str, Any], key: str) -> str | None:
         """Return how the stored object spells `key`, or None if the object lacks that field.

@@ -15,7 +15,7 @@ From that it follows:
 2. A field that is in `stored` but not in `read` is not declared by the model. A write replaces a list as a whole, so
    such fields are copied into the list's items (`_list`, with `list_items` to pair the items).
 3. A default that the caller never set must not overwrite or remove a stored value (`_omitted_defaults`).
-4. A field is written under the key that the stored object uses for it (`_key_in`).
+4. A field is written under the key that the stored object uses for it (`key_in`).
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class WriteMode(Enum):
     """Inside a list, which is replaced as a whole. They are sent as in an apply, and so are undeclared fields."""
 
 
-class _Position(NamedTuple):
+class Position(NamedTuple):
     """The three values at one path. `read` is None where there is nothing to compare with."""
 
     path: Path
@@ -86,9 +86,9 @@ class WriteBack:
 
     def body(self, written: dict[str, Any], read: Any, stored: Any, mode: WriteMode) -> dict[str, Any]:
         """Return the body to send, as plain JSON values. `read` is None if no model has read the object."""
-        return self._object(_Position((), written, read, stored), mode, compare=False)
+        return self._object(Position((), written, read, stored), mode, compare=False)
 
-    def _value(self, at: _Position, mode: WriteMode, *, compare: bool) -> Any:
+    def _value(self, at: Position, mode: WriteMode, *, compare: bool) -> Any:
         """Return the JSON to send for one value.
 
         `compare` is true inside an instance that has a counterpart in `read`. Outside instances, the caller's own dicts
@@ -99,17 +99,17 @@ class WriteBack:
         if isinstance(at.written, dict):
             if mode is WriteMode.CHANGES and at.path == ("status",):
                 mode = WriteMode.MERGE  # a controller owns its status, so the defaults in it are written too
-            return self._object(_with_stored_map_keys(at), mode, compare=compare)
+            return self._object(with_stored_map_keys(at), mode, compare=compare)
         if isinstance(at.written, list):
             return self._list(at, mode, compare=compare)
-        if compare and _is_micro_time(at.stored):
+        if compare and is_micro_time(at.stored):
             return micro_time(at.written)
         return at.written
 
-    def _object(self, at: _Position, mode: WriteMode, *, compare: bool) -> dict[str, Any]:
+    def _object(self, at: Position, mode: WriteMode, *, compare: bool) -> dict[str, Any]:
         written = at.written
         stored = at.stored if isinstance(at.stored, dict) else {}
-        read: Any = at.read if _is_comparable(at) else None
+        read: Any = at.read if is_comparable(at) else None
         if mode is WriteMode.ITEM:
             omitted = _omitted_nulls_of_item(written, stored, has_counterpart=compare or read is not None)
         else:
@@ -123,7 +123,7 @@ class WriteBack:
         for key, value in written.items():
             if key in omitted:
                 continue
-            stored_key = _key_in(written, stored, key)
+            stored_key = key_in(written, stored, key)
             stored_value = UNKNOWN if at.stored is UNKNOWN else stored.get(stored_key)
 
             is_unchanged = compare and _is_unchanged(written, read, key)
@@ -142,7 +142,7 @@ class WriteBack:
 
             sent_key = self._new_key(written, key, at.path) if stored_key is None else stored_key
             read_value = None if read is None else read.get(_key_in_read(read, stored, key))
-            field = _Position((*at.path, sent_key), value, read_value, stored_value)
+            field = Position((*at.path, sent_key), value, read_value, stored_value)
             if is_unchanged and mode is WriteMode.MERGE and stored_value is not UNKNOWN:
                 self.passed_on[field.path] = stored_value
             elif mode is WriteMode.MERGE and at.stored is None and self.is_callers_read:
@@ -150,7 +150,7 @@ class WriteBack:
             result[sent_key] = self._value(field, mode, compare=compare)
         return result
 
-    def _compare_with_default(self, part: _Position, key: str, field: _Position) -> _Position:
+    def _compare_with_default(self, part: Position, key: str, field: Position) -> Position:
         """In a part that the object lacks, count a field as passed on if it is None or the default that was read.
 
         The result is the field, with its default as `read` if that is a nested instance, to be compared in turn.
@@ -174,7 +174,7 @@ class WriteBack:
             return self.guess(written, key, path)
         return key
 
-    def _omitted_defaults(self, at: _Position, mode: WriteMode) -> set[str]:
+    def _omitted_defaults(self, at: Position, mode: WriteMode) -> set[str]:
         """Return the keys that would change or remove a stored value although the caller has not set them."""
         written = at.written
         if not isinstance(written, EncodedInstance):
@@ -195,7 +195,7 @@ class WriteBack:
             omitted |= written.empty_defaults
         return omitted
 
-    def _list(self, at: _Position, mode: WriteMode, *, compare: bool) -> list[Any]:
+    def _list(self, at: Position, mode: WriteMode, *, compare: bool) -> list[Any]:
         """Return the items to send, each compared with the stored item that it continues."""
         stored = at.stored if isinstance(at.stored, list) else []
         old_items = pair_with_stored(at.read, stored) if isinstance(at.read, list) else []
@@ -209,7 +209,7 @@ class WriteBack:
             else:
                 read_item = stored_item = None
                 has_new_instance |= isinstance(item, EncodedInstance)
-            position = _Position((*at.path, n), item, read_item, stored_item)
+            position = Position((*at.path, n), item, read_item, stored_item)
             result.append(self._value(position, WriteMode.ITEM, compare=compare))
 
         # Removing an item is deliberate, and so is replacing it with a dict. But a new instance may be an old item that
@@ -221,21 +221,23 @@ class WriteBack:
             else:
                 continued = {*old_index.values()}
                 replaced = [pair for m, pair in enumerate(old_items) if m not in continued]
-            self._report_lost_fields(at.path, replaced)
+            if lost := lost_fields(replaced):
+                self.warn_of_lost(at.path, lost)
         return result
 
-    def _report_lost_fields(self, path: Path, replaced: Iterable[tuple[Any, Any]]) -> None:
-        lost = sorted({name for declared, stored in replaced for name in _undeclared_paths(declared, stored)})
-        if lost:
-            self.warn_of_lost(path, ", ".join(lost[:_MAX_LOST_FIELDS_NAMED]))
+
+def lost_fields(replaced: Iterable[tuple[Any, Any]]) -> str:
+    """Name the undeclared fields of some list items, each given as its encoded instance and its stored value."""
+    lost = sorted({name for declared, stored in replaced for name in _undeclared_paths(declared, stored)})
+    return ", ".join(lost[:_MAX_LOST_FIELDS_NAMED])
 
 
-def _with_stored_map_keys(at: _Position) -> _Position:
+def with_stored_map_keys(at: Position) -> Position:
     """Restore the stored form of a map's keys where a leaf type has reformatted them, such as `10m` to `10m0s`.
 
     Otherwise a changed entry would be added beside the old one.
     """
-    if isinstance(at.read, EncodedInstance) or not _is_comparable(at):
+    if isinstance(at.read, EncodedInstance) or not is_comparable(at):
         return at  # only a map has such keys
     reformatted = at.read.keys() - at.stored.keys()
     if not reformatted:
@@ -254,7 +256,7 @@ def _with_stored_map_keys(at: _Position) -> _Position:
     return at._replace(written=restored(at.written), read=restored(at.read))
 
 
-def _can_send_stored(at: _Position) -> bool:
+def _can_send_stored(at: Position) -> bool:
     """Return whether the caller left a value unchanged, and the server's form of it is known."""
     if at.stored is None or at.stored is UNKNOWN:
         return False
@@ -265,7 +267,7 @@ def _can_send_stored(at: _Position) -> bool:
     return same_json(at.written, at.read)
 
 
-def _is_comparable(at: _Position) -> bool:
+def is_comparable(at: Position) -> bool:
     """Return whether `read` is an earlier state of the JSON object in `written`."""
     if not isinstance(at.read, dict) or not isinstance(at.stored, dict):
         return False
@@ -309,7 +311,7 @@ def _sets_default_explicitly(written: dict[str, Any], read: dict[str, Any], key:
     return any(_sets_default_explicitly(value, read[key], inner_key) for inner_key in value)
 
 
-def _key_in(encoded: dict[str, Any], stored: Mapping[str, Any], key: str) -> str | None:
+def key_in(encoded: dict[str, Any], stored: Mapping[str, Any], key: str) -> str | None:
     """Return the key under which `stored` has the field `key` of `encoded`, or None if it lacks that field."""
     if isinstance(encoded, EncodedInstance):
         return encoded.key_in(stored, key)
@@ -320,12 +322,12 @@ def _key_in_read(read: dict[str, Any], stored: Mapping[str, Any], key: str) -> s
     """Return the key under which `read` has a field that the caller's dict spells as the stored object does."""
     if key in read:
         return key
-    return next((candidate for candidate in read if _key_in(read, stored, candidate) == key), key)
+    return next((candidate for candidate in read if key_in(read, stored, candidate) == key), key)
 
 
 def _undeclared(read: Any, stored: Mapping[str, Any]) -> dict[str, Any]:
     """Return the stored fields that the model dropped when it read the object."""
-    declared = {_key_in(read, stored, key) for key in read}
+    declared = {key_in(read, stored, key) for key in read}
     return {key: value for key, value in stored.items() if key not in declared}
 
 
@@ -344,7 +346,7 @@ def spellings(read: Any, stored: Any) -> Iterator[tuple[tuple[type, str], str]]:
             yield from spellings(read_item, stored_item)
     elif isinstance(read, dict) and isinstance(stored, dict):
         for key, value in read.items():
-            stored_key = _key_in(read, stored, key)
+            stored_key = key_in(read, stored, key)
             if stored_key is None:
                 continue
             if isinstance(read, EncodedInstance) and key in read.guessed:
@@ -361,7 +363,8 @@ def micro_time(value: Any) -> Any:
     return f"{match['seconds']}.{fraction}{match['zone']}"
 
 
-def _is_micro_time(value: Any) -> bool:
+def is_micro_time(value: Any) -> bool:
+    """Return whether a value is a timestamp with six fractional digits."""
     match = _match_timestamp(value)
     return match is not None and len(match["fraction"] or "") == 6
 

@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -33,7 +34,7 @@ _MAX_READERS = 64
 async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespace: str, model: type | None) -> Any:
     """Return the live object or its model instance, or None if it does not exist. `Context.get` documents the errors."""
     require_resource(resource)
-    _require_name(name)
+    require_name(name)
     require_hashable("model", model, "a class")
     key = reconcile.key_of(resource, name, namespace)
     # This comes before the request, so that an unusable model is rejected even while the object does not exist.
@@ -50,7 +51,17 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     return instance
 
 
-def _require_name(name: object) -> None:
+def copier(writer: Writer, resource: Resource, model: type | None) -> Callable[[KubeObject], Any]:
+    """Return the function with which `Context.edit` copies an object into a dict, or into an instance of a model."""
+    if model is None:
+        return KubeObject.to_dict
+    _reader(writer, resource, model)  # rejects an unusable model before any request
+    # The encoder finds the model in `writer.readers`, from which it may have been dropped by the time of the copy.
+    return lambda obj: _read_model(_reader(writer, resource, model), obj)
+
+
+def require_name(name: object) -> None:
+    """Reject a value that cannot be the name of an object."""
     if not isinstance(name, str):
         raise TypeError(f"name must be a string, not {type(name).__name__}")
     # A name often comes from a user's object. It must not be able to select another namespace.
