@@ -20,6 +20,7 @@ from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, encoding, metadata_rules, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
 from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports
+from informer.testing.apiserver.differences import Differences
 from informer.testing.apiserver.history import History, Key, Stored, Table
 from informer.testing.apiserver.initial_status import initial_status
 from informer.testing.apiserver.managed_fields import BEFORE_FIRST_APPLY, Conflict, Manager, Ownership
@@ -179,6 +180,7 @@ class Objects:
     finish_deletions: bool = True
     adds_status: bool = False
     after_write: Callable[[Served, Key], None] = lambda _served, _key: None
+    differences: Differences = Factory(Differences)
 
     def create(
         self, served: Served, namespace: str, obj: Mapping[str, Any], options: WriteOptions, *, applied: bool = False
@@ -524,14 +526,15 @@ class Objects:
             changed = not json_equal(_spec(new), _spec(before))
             new["metadata"]["generation"] = before["metadata"].get("generation", 0) + changed
 
-    @staticmethod
-    def _decode(served: Served, new: Object) -> None:
+    def _decode(self, served: Served, new: Object) -> None:
         if served.built_in:
             try:
                 served.built_in.decode(new)
             except DecodeError as error:
                 text = f'{served.kind} in version "{served.resource.version}" cannot be handled as a {served.kind}: {error}'
                 raise api_errors.bad_request(text) from None
+            if served.resource.plural == "secrets":
+                self.differences.check_secret(new)
 
     @staticmethod
     def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:

@@ -101,7 +101,12 @@ class Verbs:
         if _content_type(request) == _APPLY:
             return self._apply(request, served)
         patch, key = _patch_of(request, served), (request.namespace, request.name)
-        return 200, self.objects.patch(served, key, patch, _options(request)).whole
+        options = _options(request)
+        before = served.get(key)
+        after = self.objects.patch(served, key, patch, options)
+        if _content_type(request) == _STRATEGIC:
+            self.objects.differences.check_strategic_patch(served.kind, before.tree, patch)
+        return 200, after.whole
 
     def _apply(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
         if not request.query.get("fieldManager"):

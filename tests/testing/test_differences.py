@@ -1,0 +1,67 @@
+"""The notes about writes that a real API server would handle differently."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from informer.resources import PODS, SECRETS
+
+APP = {"name": "app", "image": "app:1", "args": ["a"], "env": [{"name": "A"}, {"name": "B"}]}
+SIDECAR = {"name": "sidecar", "image": "sidecar:1"}
+
+
+@pytest.mark.parametrize("kind", ["strategic-merge", "merge"])
+@pytest.mark.parametrize(
+    ("containers", "loses_data"),
+    [
+        ([APP], True),
+        ([{"name": "app", "image": "app:2"}, SIDECAR], True),
+        ([APP | {"env": [{"name": "A"}]}, SIDECAR], True),
+        (["malformed"], True),
+        ([SIDECAR, APP | {"image": "app:2", "args": ["b"]}], False),
+    ],
+)
+async def test_patch_of_a_list(server, http, capsys, kind, containers, loses_data):
+    """When a patch replaces a list, it should cause a note only if a real server would have kept more of that list."""
+    server.create(PODS, {"metadata": {"name": "a"}, "spec": {"containers": [APP, SIDECAR]}})
+    patch = {"spec": {"containers": containers}}
+    _, pod = await http("PATCH", "/api/v1/namespaces/default/pods/a", patch, kind=f"application/{kind}-patch+json")
+    assert pod["spec"] == patch["spec"]
+    assert ("replaced Pod spec.containers" in capsys.readouterr().err) == (loses_data and kind == "strategic-merge")
+
+
+@pytest.mark.parametrize(("value", "notes"), [("hunter2", 1), ("a-b_", 1), (7, 1), ("YW\nI=", 0), ("", 0), (None, 0)])
+async def test_secret_data(server, http, capsys, value, notes):
+    """When a Secret's data is not base64, it should be stored, with one note that does not show the value."""
+    server.add_resource(SECRETS)
+    for name in "ab":
+        secret = {"metadata": {"name": name}, "data": {"key": value}, "stringData": {"plain": "text!"}}
+        status, _ = await http("POST", "/api/v1/namespaces/default/secrets", secret)
+        assert status == 201
+    note = "informer.testing: data['key'] of a Secret is not base64, which a real API server rejects; use stringData\n"
+    assert capsys.readouterr().err == note * notes
+
+
+STRICT_TEST = """
+from informer.resources import SECRETS
+
+def test_secret(blocking_api_server, caplog):
+    blocking_api_server.add_resource(SECRETS)
+    blocking_api_server.create(SECRETS, {"metadata": {"name": "a"}, "data": {"key": "hunter2"}})
+    assert not caplog.records
+"""
+
+
+@pytest.mark.long
+def test_note_is_shown_without_failing_a_strict_test(tmp_path):
+    """When a test that forbids warnings and log records causes a note, it should pass, and pytest should show the note."""
+    (tmp_path / "test_strict.py").write_text(STRICT_TEST)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function\n")
+    (tmp_path / "conftest.py").write_text('pytest_plugins = ["informer.testing.pytest_plugin"]')
+    command = [sys.executable, "-m", "pytest", "-W", "error"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "use stringData (test_strict.py::test_secret)" in result.stdout
