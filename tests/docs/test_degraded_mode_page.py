@@ -6,12 +6,22 @@ import asyncio
 
 import pytest
 
-from informer import InformerFactory, InformerOptions
+from informer import (
+    DegradedListerWatcher,
+    IncompleteError,
+    InformerFactory,
+    InformerOptions,
+    Resource,
+    SharedInformer,
+    checks,
+)
 from informer.resources import CONFIG_MAPS
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, FakeListerWatcher
 from tests.docs.pages import blocks, program
+from tests.docs.scenes import Change, Example, Operator
 
 PAGE = "degraded-mode"
+ROUTES = Resource("example.test", "v1", "routes", kind="Route")
 
 
 async def test_denylist_changes_reach_the_handlers_and_the_log(
@@ -91,3 +101,155 @@ async def test_informer_recovers_once_few_enough_objects_are_marked_invalid() ->
                 server.patch(CONFIG_MAPS, "known-bad", {"data": {"keys": keys}}, namespace="ops")
                 await asyncio.sleep(120)
                 assert (pools.health.state, len(pools.lister)) == expected
+
+
+async def test_three_choices_before_and_after_a_restart() -> None:
+    """When one Route gets a typo and another changes, each function in "Act on a whole list" should do what that
+    section's table says, both in the same process and in a new one.
+    """
+    names, source = program(PAGE, "stop_if_incomplete"), FakeListerWatcher(ROUTES)
+    typo, other = (source.create(name, {"host": name}).uid for name in ("typo", "other"))
+
+    def tables(lister):
+        with pytest.raises(IncompleteError, match="default/typo"):
+            names["stop_if_incomplete"](lister)
+        return names["keep_published"](lister, published), names["use_last_valid"](lister)
+
+    both, one = {typo: "typo", other: "new"}, {other: "new"}
+    async with SharedInformer(DegradedListerWatcher(source, model=names["Route"])) as routes:
+        await routes.wait_for_sync()
+        published = names["stop_if_incomplete"](routes.lister)
+        source.update("typo", {"hots": "typo"})
+        source.update("other", {"host": "new"})
+        await asyncio.sleep(1)
+        assert tables(routes.lister) == (both, both)
+    async with SharedInformer(DegradedListerWatcher(source, model=names["Route"])) as routes:
+        await routes.wait_for_sync()
+        assert tables(routes.lister) == (both, one)
+        source.delete("typo")
+        source.create("typo", {})
+        await asyncio.sleep(1)
+        assert tables(routes.lister) == (one, one)
+
+
+class TestKeepPublished(Operator):
+    """A singleton stores the table in a ConfigMap. The Route `live` is published already, and `new` is not."""
+
+    program = f"{PAGE}: stop_if_incomplete"
+    resources = (ROUTES, CONFIG_MAPS)
+    typos = (Change(ROUTES, "x/live", {"spec": {"host": 1}}),)
+    omissions = (Change(ROUTES, "x/live", {"spec": None}),)
+    edits = (Change(CONFIG_MAPS, "x/table", {"metadata": {"labels": {"team": "a"}}}),)
+
+    def table(self, routes, published):
+        return self.names["keep_published"](routes, published)
+
+    def arrange(self) -> None:
+        for name in ("live", "new"):
+            self.server.create(ROUTES, {"metadata": {"name": name, "namespace": "x"}, "spec": {"host": name}})
+        data = {self.objects(ROUTES)["live"]["metadata"]["uid"]: "live", "uid-of-a-deleted-route": "deleted"}
+        self.server.create(CONFIG_MAPS, {"metadata": {"name": "table", "namespace": "x"}, "data": data})
+
+    def register(self, manager) -> None:
+        async def publish(context) -> None:
+            published = (await context.get(CONFIG_MAPS, "table", namespace="x"))["data"]
+            data = dict.fromkeys(published) | self.table(routes.lister, published)
+            await context.patch_object(CONFIG_MAPS, "table", {"data": data}, namespace="x")
+
+        routes = manager.factory.informer(ROUTES, model=self.names["Route"])
+        manager.singleton(publish).watches(routes)
+
+    def hosts(self) -> set[str]:
+        return set(self.objects(CONFIG_MAPS)["table"]["data"].values())
+
+    def check_safe(self) -> None:
+        assert "live" in self.hosts()
+
+    def check_others(self) -> None:
+        assert self.hosts() - {"live"} == {"new"}
+
+    def check_done(self) -> None:
+        assert self.hosts() == {"live", "new"}
+
+
+class TestUseLastValid(TestKeepPublished):
+    """As the page says, the entry is lost if the process has started while the Route was invalid."""
+
+    has_started_with_a_typo = False
+
+    def table(self, routes, published):
+        return self.names["use_last_valid"](routes)
+
+    def register(self, manager) -> None:
+        self.has_started_with_a_typo |= self.changed in (*self.typos, *self.omissions)
+        super().register(manager)
+
+    def check_safe(self) -> None:
+        assert "live" in self.hosts() or self.has_started_with_a_typo
+
+
+class TestStopIfIncomplete(TestKeepPublished):
+    """As the page says, the other Routes wait for the fix."""
+
+    def table(self, routes, published):
+        return self.names["stop_if_incomplete"](routes)
+
+    def check_others(self) -> None:
+        assert any("objects in scope cannot be read: x/live" in line for line in self.output)
+
+
+class TestGuardedInformer(Example):
+    """One key is in the ConfigMap from the start, and another is added later."""
+
+    program = f"{PAGE}: guarded_informer"
+    resources = (ROUTES, CONFIG_MAPS)
+    seconds = 120
+    checks = ((ROUTES, checks.duration("spec.timeout")),)
+    typos = (Change(ROUTES, "x/other", {"spec": {"timeout": "1"}}),)
+    omissions = (Change(ROUTES, "x/other", {"spec": None}),)
+
+    def arrange(self) -> None:
+        self.served = set()
+        for name in ("good", "other", "bad", "later"):
+            self.server.create(ROUTES, {"metadata": {"name": name, "namespace": "x"}, "spec": {"timeout": "1m"}})
+        self.server.create(
+            CONFIG_MAPS, {"metadata": {"name": "known-bad", "namespace": "x"}, "data": {"keys": "x/bad"}}
+        )
+
+    async def story(self) -> None:
+        await asyncio.sleep(10)
+        self.server.patch(CONFIG_MAPS, "known-bad", {"data": {"keys": "x/bad\nx/later"}}, namespace="x")
+
+    def serve(self, routes) -> None:
+        self.served.clear()
+        routes.add_handler(
+            on_add=lambda route: self.served.add(route.name),
+            on_quarantined=lambda _, entry: self.served.discard(entry.name),
+        )
+
+    async def run(self) -> None:
+        async with InformerFactory(self.api) as factory:
+            self.serve(await self.names["guarded_informer"](factory, ROUTES, "x"))
+            await asyncio.Event().wait()
+
+    def check_safe(self) -> None:
+        assert "bad" not in self.served
+
+    def check_others(self) -> None:
+        assert self.served - {"other"} == {"good"}
+
+    def check_done(self) -> None:
+        assert self.served == {"good", "other"}
+
+
+class TestSetKnownBad(TestGuardedInformer):
+    program = f"{PAGE}: set_known_bad"
+
+    async def run(self) -> None:
+        async with InformerFactory(self.api) as factory:
+            known_bad = {"x/bad", "x/good"}
+            routes = factory.informer(ROUTES, checks=[checks.known_bad(known_bad)])
+            self.serve(routes)
+            await asyncio.sleep(10)
+            await self.names["set_known_bad"](routes, known_bad, {"x/bad", "x/later"})
+            await asyncio.Event().wait()
