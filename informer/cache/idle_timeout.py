@@ -44,6 +44,7 @@ class IdleTimeout:
         self._timer: asyncio.TimerHandle | None = None
         self._bookmarks: list[float] = []
         self._interrupt_at = self._silent_after = self._end_due = math.inf
+        self._held = self._urgent = False
         self.last_heard = self._loop.time()
         self.limit = math.inf
         self.cutoff: Cutoff | None = None
@@ -101,9 +102,24 @@ class IdleTimeout:
         self._interrupt_at = when
         self._set_timer()
 
-    def interrupt(self) -> None:
-        """End the `async with` block now."""
-        self._end(Cutoff.INTERRUPTED)
+    def interrupt(self, *, urgent: bool = True) -> None:
+        """End the `async with` block now. Unless that is `urgent`, it waits for the end of a `hold`."""
+        self._end(Cutoff.INTERRUPTED, urgent=urgent)
+
+    def hold(self) -> None:
+        """Postpone the end of the block until `release`, even if it has just been ordered.
+
+        An urgent interruption, including that of `interrupt_at`, is not postponed.
+        """
+        self._held = True
+        if self.cutoff is not None:
+            self._schedule_end()
+
+    def release(self) -> None:
+        """End a `hold`. A postponed cutoff takes effect when the block next suspends."""
+        self._held = False
+        if self.cutoff is not None:
+            self._schedule_end()
 
     def _next_cutoff(self) -> tuple[float, Cutoff]:
         overdue = max(self.last_heard, self._end_due) + WATCH_OVERDUE
@@ -124,11 +140,19 @@ class IdleTimeout:
     def _look(self) -> None:
         when, cutoff = self._next_cutoff()
         if when <= self._loop.time() + EARLY:
-            self._end(cutoff)
+            self._end(cutoff, urgent=cutoff is Cutoff.INTERRUPTED)
         else:
             self._set_timer()
 
-    def _end(self, cutoff: Cutoff) -> None:
+    def _end(self, cutoff: Cutoff, *, urgent: bool) -> None:
         if self.cutoff is None:
             self.cutoff = cutoff
-            self._timeout.reschedule(self._loop.time())
+        elif not urgent:  # rescheduling on each repeated call could put the end off forever
+            return
+        self._schedule_end(urgent=urgent)
+
+    def _schedule_end(self, *, urgent: bool = False) -> None:
+        if self._urgent or self._timeout.expired():
+            return
+        self._urgent = urgent
+        self._timeout.reschedule(None if self._held and not urgent else self._loop.time())

@@ -204,7 +204,7 @@ class Reflector(Generic[T]):
             return
         require_seconds("silent_for", silent_for)
         if asyncio.get_running_loop().time() - watch.last_heard >= silent_for:
-            watch.interrupt()
+            watch.interrupt(urgent=False)
 
     def retry_now(self) -> None:
         """End the current backoff, because the caller knows that the server is back.
@@ -528,14 +528,15 @@ class Reflector(Generic[T]):
             # Yield after applying the event, so that the handlers run in the same turn of the event loop. An extra turn
             # would cost 20,000 CPU instructions.
             if time_slice.expired():
+                # This may be between two changes that share a version. The next watch would start after that version
+                # and lose the remaining changes, so the watch may end here only if a list follows.
+                idle.hold()
                 try:
                     await time_slice.yield_to_loop()
-                except asyncio.CancelledError:
-                    # A source's own `asyncio.timeout` around its `yield` can expire here, between two changes that
-                    # share a version. The next watch would start after that version and lose the remaining changes.
-                    if idle.cutoff is None:
-                        state.request_list(1)
+                except asyncio.CancelledError:  # for example, by a source's own `asyncio.timeout` around its `yield`
+                    state.request_list(1)
                     raise
+                idle.release()
         return heard
 
     def _watch_works(self) -> None:
