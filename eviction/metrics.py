@@ -6,6 +6,8 @@ No label contains the name of a node or a pod, because a per-node series would r
 
 from __future__ import annotations
 
+import logging
+import os
 import threading
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator
@@ -18,6 +20,8 @@ from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
+
+_log = logging.getLogger("informer.metrics")
 
 # How many seconds a release is remembered. An attempt that succeeds later than this is not attributed to the release.
 _FORGOTTEN: Final = 600.0
@@ -43,7 +47,7 @@ class EvictionMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry, /, *, throttle: EvictionThrottle) -> None:
-        from prometheus_client import Counter, Histogram  # noqa: PLC0415 - importing `eviction` must not import prometheus_client
+        from prometheus_client import REGISTRY, Counter, Histogram  # noqa: PLC0415 - importing `eviction` must not import prometheus_client
 
         require_member("registry", registry, "register", "a CollectorRegistry")
         self._throttle = throttle
@@ -69,6 +73,13 @@ class EvictionMetrics:
             registry=registry,
         )
         registry.register(_Gauges(throttle))
+        # In multiprocess mode, an application exports files instead of the global registry, and `_Gauges` writes none.
+        if registry is REGISTRY and os.environ.get("PROMETHEUS_MULTIPROC_DIR"):
+            _log.warning(
+                "PROMETHEUS_MULTIPROC_DIR is set, but multiprocess mode does not export the gauges of evictions, so"
+                " their alert cannot fire. Serve a separate registry from each process;"
+                " see docs/metrics.md#multiprocess-mode"
+            )
 
     @property
     def throttle(self) -> EvictionThrottle:

@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
+from informer.health.metrics import served_registries
+
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
@@ -41,6 +43,7 @@ async def serving(
             if error.errno is None:
                 raise OSError(f"{error}; {advice}") from None
             raise OSError(error.errno, f"{error.strerror}; {advice}") from None
+        served_registries.add(registry)
         yield
     finally:
         await runner.cleanup()

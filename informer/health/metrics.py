@@ -5,6 +5,8 @@ Labels identify an informer, never an object. prometheus-client is imported only
 
 from __future__ import annotations
 
+import logging
+import os
 import weakref
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
@@ -16,6 +18,11 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
     from informer.health.status import Health
+
+_log = logging.getLogger("informer.metrics")
+
+served_registries: weakref.WeakSet[CollectorRegistry] = weakref.WeakSet()
+"""The registries that a `Manager` has served on its own port, which also works in multiprocess mode."""
 
 
 class Observed(Protocol):
@@ -188,4 +195,23 @@ def observe(registry: CollectorRegistry | None, informer: Observed, resource: st
     if collector is None:
         collector = _collectors[registry] = _Collector()
         registry.register(collector)
+        _warn_if_not_exported(registry)
     return collector.add(informer, resource, name)
+
+
+def _warn_if_not_exported(registry: CollectorRegistry) -> None:
+    """Warn about the global registry in prometheus-client's multiprocess mode.
+
+    In that mode, an application exports files instead of the global registry, and a custom collector writes no files.
+    A program that has created another registry exports that registry itself.
+    """
+    if not os.environ.get("PROMETHEUS_MULTIPROC_DIR"):
+        return
+    from prometheus_client import REGISTRY  # noqa: PLC0415 - see the module's docstring
+
+    if registry is REGISTRY and registry not in served_registries:
+        _log.warning(
+            "PROMETHEUS_MULTIPROC_DIR is set, but multiprocess mode does not export the metrics of informers or the"
+            " gauges of controllers, so their alerts cannot fire. Serve a separate registry from each process;"
+            " see docs/metrics.md#multiprocess-mode"
+        )
