@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from attrs import frozen
-from kubernetes_asyncio.client import ApiClient, ApiException, CustomObjectsApi
+from kubernetes_asyncio.client import ApiClient, CustomObjectsApi
 
 from informer import IncompleteError, KubeObject, Resource, SharedInformer
 
@@ -66,9 +66,13 @@ async def collect(
         return []
     removed = []
     for machine in orphans:
-        if await _owner_exists(api, machine):
+        try:
+            if await _owner_exists(api, machine):
+                continue
+            await cloud.remove(machine)
+        except Exception:  # one machine must not hold up the others
+            log.exception("machine %s: left for the next collection", machine.id)
             continue
-        await cloud.remove(machine)
         log.info(
             "machine %s: removed, its pool %s/%s is gone",
             machine.id,
@@ -87,16 +91,12 @@ def _without_owner(
 
 
 async def _owner_exists(api: ApiClient, machine: Machine) -> bool:
-    try:
-        pool: dict[str, Any] = await CustomObjectsApi(api).get_namespaced_custom_object(
-            NODEPOOLS.group,
-            NODEPOOLS.version,
-            machine.pool_namespace,
-            NODEPOOLS.plural,
-            machine.pool_name,
-        )
-    except ApiException as error:
-        if error.status == 404:
-            return False
-        raise
-    return bool(pool["metadata"]["uid"] == machine.pool_uid)
+    # An empty list proves that the NodePool is gone. A 404 could come from a proxy.
+    pools: dict[str, Any] = await CustomObjectsApi(api).list_namespaced_custom_object(
+        NODEPOOLS.group,
+        NODEPOOLS.version,
+        machine.pool_namespace,
+        NODEPOOLS.plural,
+        field_selector=f"metadata.name={machine.pool_name}",
+    )
+    return any(pool["metadata"]["uid"] == machine.pool_uid for pool in pools["items"])

@@ -7,7 +7,7 @@ each scene on a new server:
 1. The program runs for `seconds`, and meets the fault.
 2. If the fault concerns one object, `check_others` must pass. If `check_done` fails, the program must have said why.
 3. The fault is repaired. A program that has ended without finishing is started again, as its user would do.
-4. After another `seconds`, `check_done` must pass.
+4. Once the program has had time to recover, `check_done` must pass.
 
 `check_safe` must pass after every request, and at the end of steps 1 and 4. To play only some scenes, set
 INFORMER_TEST_SCENE to a part of their title.
@@ -47,6 +47,7 @@ FAULTS = {
     "a 503": (faults.status_answer(503, "ServiceUnavailable", "the server is unavailable"), "503|unavailable"),
     "a reset": (RESET, "reset|connect"),
 }
+MAX_RECOVERY_PERIODS = 5  # With its jitter, the backoff after a fault can last longer than the fault did.
 MAX_REPEATS = 3  # A loop may send one request for ever, so only the first repetitions get scenes.
 
 
@@ -68,7 +69,7 @@ class Example:
     program: str  # "page: function", or "examples/file.py"
     server_class: type[FakeApiServer] = FakeApiServer
     resources: Sequence[Resource] = ()  # Leases and Events are always served
-    seconds: float = 60  # enough for the story, and for the backoff after a fault that has lasted as long
+    seconds: float = 60  # enough to finish the story in spite of one retry or restart
     checks: Sequence[tuple[Resource, Any]] = ()  # added to the program's informers, if it validates nothing itself
     typos: Sequence[Change] = ()  # each quarantines an object
     omissions: Sequence[Change] = ()  # each removes an optional field
@@ -282,7 +283,10 @@ class Stage:
             example.changed = None
         if self._process.done() and _failure(example.check_done):
             self._restart()
-        await self._let_run()
+        for _ in range(MAX_RECOVERY_PERIODS):
+            await self._let_run()
+            if not _failure(example.check_done):
+                return
         example.check_done()
 
     async def _let_run(self) -> None:

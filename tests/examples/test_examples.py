@@ -230,9 +230,10 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
             uid = pool(server, "new")
         cloud = Machines(left=[collector.Machine("m", "clusters", "new", uid)])
         assert await collector.collect(api, pools, cloud) == []
-        server.faults.add(match("get", NODEPOOLS), faults.status_answer(503, "ServiceUnavailable", "away"))
-        with pytest.raises(Exception, match="503"):
-            await collector.collect(api, pools, cloud)
+        orphan = collector.Machine("m-orphan", "clusters", "gone", "uid-gone")
+        cloud.left.append(orphan)
+        server.faults.add(match("list", NODEPOOLS), faults.status_answer(503, "ServiceUnavailable", "away"))
+        assert await collector.collect(api, pools, cloud) == [orphan], "a failed lookup skips only its own machine"
         server.faults.add(
             match("watch", NODEPOOLS), faults.status_answer(503, "ServiceUnavailable", "away"), times=None
         )
@@ -241,7 +242,7 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
         assert pools.health.state == "failing"
         asked = len(server.requests)
         assert await collector.collect(api, pools, cloud) == []
-        assert not [one for one in server.requests[asked:] if one.verb == "get"], "a cache that is not live asks nobody"
+        assert not [one for one in server.requests[asked:] if one.namespace], "a cache that is not live asks nobody"
     assert len(cloud.left) == 1
 
 
