@@ -1,0 +1,94 @@
+"""A controller without a Manager that drains the nodes of terminating NodePools.
+
+It evicts pods until the NodePool's `nodeDrainTimeout` has passed since its deletion.
+The nodes of an invalid or known-bad NodePool are left alone. Another controller must
+hold each NodePool with a finalizer, and remove its machines.
+
+Call `run` with a client from `informer.connect()`. It needs the RBAC permissions `list`
+and `watch` on NodePools, nodes and pods, `patch` on nodes, and `create` on
+`pods/eviction`. Run one replica, because there is no leader election.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+import eviction
+import informer
+from eviction import Deadline, EvictionThrottle, PassResults, Requeue
+from informer import ApiListerWatcher, KubeObject, Lister, Resource, SharedInformer
+from informer.resources import NODES, PODS
+
+NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
+POOL = "hypershift.openshift.io/nodePool"
+Drain = Callable[[KubeObject, Deadline], Awaitable[Requeue]]
+log = logging.getLogger("teardown")
+
+
+@dataclass
+class Spec:
+    node_drain_timeout: timedelta = timedelta(0)  # zero means no limit
+
+
+@dataclass
+class NodePool:
+    metadata: informer.Metadata
+    spec: Spec
+
+
+async def one_pass(
+    pools: Lister[NodePool], nodes: Lister[KubeObject], drain: Drain
+) -> Requeue:
+    results = PassResults(floor=1.0, clock=asyncio.get_running_loop().time)
+    for pool in pools.list():  # omits the quarantined NodePools
+        if not pool.metadata.deletion_timestamp:
+            continue
+        # The server has stored the start, so a restart does not move the deadline.
+        started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
+        for node in nodes.list(label_selector=f"{POOL}={pool.metadata.name}"):
+            with results.collect(node.name) as report:  # an error stops only this node
+                timeout = pool.spec.node_drain_timeout
+                deadline = Deadline.since(started_at, timeout, now=datetime.now(UTC))
+                report(await drain(node, deadline))
+    for name, error in results.errors.items():
+        log.warning("%s: %s", name, error)
+    results.add("new work", Requeue.after(10))
+    return results.requeue  # the earliest one
+
+
+async def run(api: informer.CallsApi, namespace: str, known_bad: set[str]) -> None:
+    source = informer.DegradedListerWatcher(
+        ApiListerWatcher(api, NODEPOOLS, namespace=namespace),
+        model=NodePool,
+        checks=[informer.checks.known_bad(known_bad)],
+    )
+    pools = SharedInformer(source)
+    nodes = SharedInformer(ApiListerWatcher(api, NODES, label_selector=POOL))
+    pods = SharedInformer(ApiListerWatcher(api, PODS))
+    by_node = pods.add_index("node", lambda pod: [pod["spec"].get("nodeName", "")])
+    throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+
+    async def drain(node: KubeObject, deadline: Deadline) -> Requeue:
+        if not node.get("spec", {}).get("unschedulable"):
+            await eviction.cordon(api, node.name)
+            return Requeue.NOW  # cordon the other nodes before any pod moves
+        remaining = eviction.pods_to_evict(by_node[node.name])
+        if deadline.expired:
+            if remaining:
+                log.warning("%s: timed out with %d pods", node.name, len(remaining))
+            return Requeue.DONE
+        result = await eviction.evict_node(
+            api, node.name, remaining, throttle=throttle, deadline=deadline
+        )
+        if result.blocked:
+            log.warning("%s", result.message)
+        return result.requeue
+
+    async with pools, nodes, pods:
+        for each in (pools, nodes, pods):
+            await each.wait_for_sync(timeout=60)
+        while True:
+            requeue = await one_pass(pools.lister, nodes.lister, drain)
+            await asyncio.sleep(requeue.delay or 0)

@@ -1,0 +1,93 @@
+"""docs/examples/teardown.py uses the four main parts together, and is safe under ordinary faults."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from informer.testing import FakeApiServer
+from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
+from tests.docs.scenes import Change, Example
+from tests.examples.test_examples import NODEPOOLS, example, running
+
+
+def add_pool(server: FakeApiServer, name: str, timeout: str = "1h", *, terminating: bool = True) -> None:
+    """Create a NodePool, a node and a pod that all have this name."""
+    metadata = {"name": name, "namespace": "default"}
+    held = {**metadata, "finalizers": ["example.test/hold"]}
+    server.create(NODEPOOLS, {"metadata": held, "spec": {"nodeDrainTimeout": timeout}})
+    if terminating:
+        server.delete(NODEPOOLS, name, namespace="default")
+    labels = {"hypershift.openshift.io/nodePool": name}
+    server.create(NODES, {"metadata": {"name": name, "labels": labels}, "spec": {"providerID": name}})
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}
+    owned = {**metadata, "labels": {"app": name}, "ownerReferences": [owner]}
+    server.create(PODS, {"metadata": owned, "spec": {"nodeName": name}, "status": {"phase": "Running"}})
+
+
+def test_documented_unit_test_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the example's own unit test is run, it should pass without an API server."""
+    monkeypatch.setitem(sys.modules, "teardown", example("teardown"))
+    example("test_teardown").test_only_the_valid_pool_is_drained_and_its_retries_are_throttled()
+
+
+async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptureFixture) -> None:
+    """When a PDB blocks one node and another node's drain has timed out, the example should try the first every 30
+    seconds, evict nothing from the second, and log both.
+    """
+    server = FakeApiServer([NODEPOOLS, NODES, PODS], now=lambda: datetime.now(UTC) - timedelta(minutes=2))
+    async with server, server.api_client() as api:
+        evictions = FakeEvictions(server)
+        add_pool(server, "blocked")
+        add_pool(server, "late", "1m")
+        server.create(BUDGETS, budget("strict", {"app": "blocked"}, allowed=0))
+        async with running(example("teardown").run(api, "default", set())):
+            await asyncio.sleep(70)
+        attempts = [request.name for request in server.requests if request.subresource == "eviction"]
+    assert (attempts, evictions.evicted) == (["blocked"] * 3, [])
+    assert sum("strict" in message for message in caplog.messages) == 3
+    assert "late: timed out with 1 pods" in caplog.messages
+
+
+class TestTeardown(Example):
+    program = "examples/teardown.py"
+    resources = (NODEPOOLS, NODES, PODS, BUDGETS)
+    seconds = 170  # twice this exceeds the five minutes for which a forbidden eviction waits
+    typos = (
+        Change(NODEPOOLS, "default/blocked", {"spec": {"nodeDrainTimeout": "1"}}),
+        Change(NODEPOOLS, "default/live", {"spec": {"nodeDrainTimeout": "1"}}),
+    )
+    omissions = (
+        Change(NODEPOOLS, "default/blocked", {"spec": {"nodeDrainTimeout": None}}),
+        Change(NODES, "blocked", {"spec": None}),
+        Change(PODS, "default/blocked", {"metadata": {"ownerReferences": None}}),
+        Change(PODS, "default/live", {"spec": {"nodeName": None}}),
+    )
+    edits = (Change(NODES, "free", {"spec": {"podCIDR": "10.0.0.0/24"}}), Change(PODS, "default/free", None))
+
+    def arrange(self) -> None:
+        self.evictions = FakeEvictions(self.server)
+        for name in ("blocked", "free", "excluded", "live"):
+            add_pool(self.server, name, terminating=name != "live")
+        self.server.create(BUDGETS, budget("strict", {"app": "blocked"}, allowed=0))
+
+    async def run(self) -> None:
+        await self.names["run"](self.api, "default", {"default/excluded"})
+
+    async def story(self) -> None:
+        await asyncio.sleep(20)
+        self.server.delete(BUDGETS, "strict", namespace="default")
+
+    def check_safe(self) -> None:
+        cordoned = {name for name, node in self.objects(NODES).items() if node.get("spec", {}).get("unschedulable")}
+        assert {key.removeprefix("default/") for key in self.evictions.evicted} <= cordoned <= {"blocked", "free"}
+
+    def check_others(self) -> None:
+        assert "free" not in self.objects(PODS)
+
+    def check_done(self) -> None:
+        assert set(self.objects(PODS)) == {"excluded", "live"}
+        assert ("podCIDR" in self.objects(NODES)["free"]["spec"]) == (self.changed == self.edits[0])
