@@ -376,7 +376,10 @@ class Controller(Runner, Generic[M]):
         If the key contradicts `Resource.namespaced`, log an error once and return no key.
         """
         resource = self.informer.resource
-        has_namespace = "/" in obj.key
+        try:
+            has_namespace = "/" in obj.key
+        except AttributeError:
+            raise needs_model(self.informer) from None
         if has_namespace == resource.namespaced:
             return [obj.key]
         # Enqueueing the key anyway would hide the mistake, which also breaks owner references.
@@ -421,7 +424,7 @@ class Controller(Runner, Generic[M]):
         return self._finalizer in old.metadata.finalizers and self._finalizer not in new.metadata.finalizers
 
     def _on_removed(self, change: Removed[Any]) -> None:
-        if self.started:
+        if self.started and hasattr(change.object, "key"):  # otherwise `_own_key` reports the informer's `decode`
             self._unselected.on_removed(change)
             # An object that was never valid was never reconciled, and has no state to pass to `on_deleted`.
             if self._on_deleted and not isinstance(change.object, QuarantinedObject):

@@ -358,3 +358,26 @@ async def test_metadata_only_instances_keep_their_kind(server: FakeApiServer) ->
         assert (await scan(source, model=model)).bad == ()
         with pytest.raises(ValueError, match="Website requires the field 'spec', but with metadata_only"):
             await scan(source, model=Website)
+
+
+async def test_decoded_object_that_arrives_after_the_start_names_decode(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a running controller's informer has an unannotated `decode`, and its first object is created and deleted,
+    the log should recommend a model instead of reporting a missing attribute.
+    """
+
+    async def reconcile(_site: Any, _context: Context) -> None: ...
+
+    async with server.api_client() as api, manager_of(api) as manager:
+        decoded = manager.factory.informer(CONFIG_MAPS, decode=lambda obj: obj.to_dict())
+        manager.controller(decoded, reconcile).on_deleted(print)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        name = server.create(CONFIG_MAPS, config_map(namespace="shop"))["metadata"]["name"]
+        await asyncio.sleep(5)
+        server.delete(CONFIG_MAPS, name, namespace="shop")
+        await asyncio.sleep(5)
+        await manager.stop()
+        await running
+    assert ("uses decode=" in caplog.text, "has no attribute" in caplog.text) == (True, False)
