@@ -248,3 +248,22 @@ async def test_default_that_a_validator_fills_in_is_written(server):
     spec = make("pydantic", version=(version, pydantic.Field("", validate_default=True)))
     site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"version": "v1"}, written_spec(spec()))
     assert site["spec"] == {"version": "v2"}
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "stored"),
+    [
+        (Duration | int, 5, 5),
+        (Duration | bool, False, False),
+        (Duration | list[int], [1], [1]),
+        (Duration | int, Duration.parse("5s"), "5s"),
+        (Duration, 0, "0"),
+        (Quantity | int, 5, "5"),
+    ],
+)
+async def test_later_type_of_a_union_with_a_leaf(server, hint, value, stored):
+    """When a value cannot be the `Duration` or `Quantity` that its union starts with, it should keep its JSON type."""
+    spec = pydantic.create_model("Spec", value=(hint, ...))
+    assert await written_back(server, spec, {"value": "1m"}, lambda spec: setattr(spec, "value", value)) == {
+        "value": stored
+    }
