@@ -123,3 +123,31 @@ async def test_remove_taint_raises_if_the_taints_have_changed(server):
     with pytest.raises(ApiError, match=r"422.*operations\[0\]"):
         await once(server, lambda _, context: remove_taint(stale, context, "b"))
     assert server.objects(NODES)[0]["spec"]["taints"] == [b, c]
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+async def test_release_node_lifts_only_its_own_cordon(server, is_ours):
+    """When `release_node` from docs/writes.md runs, it should uncordon only a Node with its label, and remove that."""
+    names = program("writes", "release_node")
+    labels = {"zone": "a"} | ({names["CORDONED"]: ""} if is_ours else {})
+    server.create(NODES, {"metadata": {"name": "n", "labels": labels}, "spec": {"unschedulable": True}})
+    await once(server, lambda _, context: names["release_node"](context, "n"))
+    (node,) = server.objects(NODES)
+    assert (node["metadata"]["labels"], node["spec"]) == ({"zone": "a"}, {} if is_ours else {"unschedulable": True})
+
+
+async def test_record_domain_lists_each_domain_once(server):
+    """When a Website's domain changes, `record_domain` from docs/writes.md should list both domains in the status."""
+    async with operating(server, program("writes", "record_domain")["record_domain"]):
+        await asyncio.sleep(1)
+        server.patch(WEBSITES, "a", {"spec": {"domain": "b.test"}}, namespace="shop")
+        await asyncio.sleep(1)
+    assert server.objects(WEBSITES)[0]["status"] == {"domains": ["a.test", "b.test"]}
+
+
+async def test_set_image_keeps_the_rest_of_the_list(server):
+    """When `set_image` from docs/howto/typed.md runs, it should keep undeclared fields and the other containers."""
+    web, sidecar = {"name": "web", "image": "v1", "args": ["-v"]}, {"name": "sidecar"}
+    server.patch(WEBSITES, "a", {"spec": {"containers": [web, sidecar]}}, namespace="shop")
+    await once(server, lambda _, context: program("howto/typed", "set_image")["set_image"](context, "a", "v2"))
+    assert server.objects(WEBSITES)[0]["spec"]["containers"] == [web | {"image": "v2"}, sidecar]
