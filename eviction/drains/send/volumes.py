@@ -106,9 +106,9 @@ class AttachmentFinder:
             return None
         return read(found[0], "spec", "source", "persistentVolumeName") or name  # an inline volume has no PV
 
-    def warn_if_forbidden(self) -> None:
-        """If listing VolumeAttachments was forbidden, log once what the drain could do better with that permission."""
-        if self._warned or self.list_error is None or self.list_error.status != 403:
+    def warn_if_rejected(self) -> None:
+        """If the list of VolumeAttachments got a 403 or a 404, log once what the drain could do better with it."""
+        if self._warned or self.list_error is None:
             return
         self._warned = True
         benefit = "a drain would wait until volumes are detached, and not only until that has begun"
@@ -168,7 +168,7 @@ class NodeVolumes:
                 else:
                     attached[attachment] = volume
         if self._may_exist:  # on a node without volumes, the missing permission makes no difference
-            finder.warn_if_forbidden()
+            finder.warn_if_rejected()
         return attached
 
     async def _without_staying(

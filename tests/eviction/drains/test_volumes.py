@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from eviction import drain
-from eviction.drains.send.volumes import CLAIMS
+from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults, match
 
@@ -76,3 +76,14 @@ async def test_strict_drain_warns_if_a_queued_node_is_deleted(
     server.later(5, server.delete, NODES, "n1")
     assert (await drain(api, nodes, strict=True, parallel=1)).done
     assert caplog.text.count("n1: the Node was deleted during its drain") == 1
+
+
+@pytest.mark.parametrize("detaches_after", [100, None], ids=["a volume", "no volume"])
+async def test_drain_warns_if_volume_attachments_are_not_served(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, detaches_after: float | None
+) -> None:
+    """When the list of VolumeAttachments gets a 404, the drain of a node with a volume should log a warning."""
+    server.pod(*server.nodes(1), detaches_after=detaches_after)
+    server.faults.add(match("list", ATTACHMENTS), faults.Answer(404, "default backend"), times=None)
+    assert (await drain(api, "n0", strict=True)).done
+    assert caplog.text.count("would wait until volumes are detached") == bool(detaches_after)
