@@ -51,6 +51,7 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
             return Requeue.DONE
 
         deadline = Deadline.since(datetime.fromisoformat(since), TIMEOUT)
+        context.check_leader()
         progress = await drainer.step(node.name, deadline=deadline)
         reason = "Drained"
         if not progress.done:

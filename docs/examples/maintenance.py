@@ -5,6 +5,9 @@ seconds, the operator makes one pass over the whole cluster and records each nod
 progress in an annotation. When a Maintenance is deleted, the operator uncordons its
 nodes, except those that someone else had already cordoned.
 
+The state "drained" comes from a cache, and ignores volumes. To power off machines, use
+a `Drainer` instead, as nodepools.py does.
+
 It needs the RBAC permissions `list` and `watch` on maintenances, nodes and pods,
 `patch` on nodes, and `create` on `pods/eviction`.
 """
@@ -14,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from attrs import field, frozen, validators
 
@@ -43,20 +47,28 @@ class Maintenance:
     spec: Spec
 
 
-def cordoned_by_someone_else(node: KubeObject) -> bool:
-    """Return whether the node has a cordon that this operator did not set."""
-    if not node.get("spec", {}).get("unschedulable"):
-        return False
-    annotations = node.metadata.annotations
-    return SINCE not in annotations or KEEP_CORDON in annotations
+def cordon(node: dict[str, Any]) -> dict[str, Any]:
+    """Cordon a node, and store the time, so that a restart keeps the deadline."""
+    annotations = node["metadata"].setdefault("annotations", {})
+    spec = node.setdefault("spec", {})
+    if not spec.get("unschedulable"):
+        annotations.pop(KEEP_CORDON, None)
+    elif SINCE not in annotations:  # someone else has cordoned the node
+        annotations[KEEP_CORDON] = "true"
+    annotations.setdefault(SINCE, datetime.now(UTC).isoformat())
+    annotations[STATE] = "draining"
+    spec["unschedulable"] = True
+    return node
 
 
-async def release(node: KubeObject, context: Context) -> None:
+def release(node: dict[str, Any]) -> dict[str, Any]:
     """Remove the operator's annotations from a node, and lift its own cordon."""
-    metadata = {"annotations": {SINCE: None, STATE: None, KEEP_CORDON: None}}
-    keep = cordoned_by_someone_else(node)
-    uncordon = {} if keep else {"spec": {"unschedulable": None}}
-    await context.patch_object(NODES, node.name, {"metadata": metadata, **uncordon})
+    annotations = node["metadata"].get("annotations", {})
+    if SINCE in annotations and KEEP_CORDON not in annotations:
+        node.get("spec", {}).pop("unschedulable", None)
+    for key in (SINCE, STATE, KEEP_CORDON):
+        annotations.pop(key, None)
+    return node
 
 
 async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
@@ -65,28 +77,31 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
     throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
 
     async def drain(node: KubeObject, limit: timedelta, context: Context) -> Requeue:
-        # The start is stored on the node, so a restart does not move the deadline.
-        since = node.metadata.annotations.get(SINCE) or datetime.now(UTC).isoformat()
-        deadline = Deadline.since(datetime.fromisoformat(since), limit)
-        pods = pods_to_evict(pods_by_node[node.name])
-        state = "drained"
-        if pods:
-            state = "timed out" if deadline.expired else "draining"
+        # The index omits quarantined pods, but they are still running.
+        invalid = [entry.to_dict() for entry in pods.lister.withheld()]
+        here = [pod for pod in invalid if pod["spec"].get("nodeName") == node.name]
+        remaining = pods_to_evict([*pods_by_node[node.name], *here])
 
-        keep = "true" if cordoned_by_someone_else(node) else None
-        metadata = {"annotations": {SINCE: since, STATE: state, KEEP_CORDON: keep}}
-        patch = {"metadata": metadata, "spec": {"unschedulable": True}}
+        was_cordoned = node.get("spec", {}).get("unschedulable")
+        if not was_cordoned or SINCE not in node.metadata.annotations:
+            node = await context.edit(NODES, node.name, cordon)
+        since = datetime.fromisoformat(node.metadata.annotations[SINCE])
+        deadline = Deadline.since(since, limit)
+        if remaining:
+            state = "timed out" if deadline.expired else "draining"
+        elif was_cordoned and pods.health.state == "live":
+            state = "drained"
+        else:
+            return Requeue.DONE  # the cache may lack a pod, so the next pass decides
+
+        patch = {"metadata": {"annotations": {STATE: state}}}
         await context.patch_object(NODES, node.name, patch)  # a no-op is not sent
         if state != "draining":
             return Requeue.DONE
 
         context.check_leader()
         result = await evict_node(
-            manager.api,
-            node.name,
-            pods,
-            throttle=throttle,
-            deadline=deadline,
+            manager.api, node.name, remaining, throttle=throttle, deadline=deadline
         )
         return result.requeue
 
@@ -109,7 +124,7 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
                 elif not maintenances.lister.complete:
                     continue  # a quarantined Maintenance may still select the node
                 elif SINCE in node.metadata.annotations:
-                    await release(node, context)
+                    await context.edit(NODES, node.name, release)
         for name, error in results.errors.items():
             logging.getLogger("maintenance").warning("%s: %s", name, error)
         throttle.prune(selected, mark=mark)
@@ -119,9 +134,9 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
     async with manager:
         maintenances = manager.factory.informer(resource, model=Maintenance)
         nodes = manager.factory.informer(NODES)
-        pods_by_node = manager.factory.informer(PODS).add_index(
-            "node",
-            lambda pod: [pod["spec"].get("nodeName", "")],
+        pods = manager.factory.informer(PODS)
+        pods_by_node = pods.add_index(
+            "node", lambda pod: [pod["spec"].get("nodeName", "")]
         )
         manager.singleton(one_pass).watches(maintenances)
         await manager.run()

@@ -4,7 +4,11 @@ Each NodePool sets a timeout for the drain and one for detaching volumes. If a t
 is invalid, that NodePool is quarantined, and its nodes are left alone until it is
 fixed. Other NodePools are unaffected.
 
-In addition to the RBAC permissions for a drain, the operator needs to `list` and
+A machine is switched off once its node is drained, or once its pods have outlasted the
+timeouts, for example because of a PDB. It stays on if the node cannot be read, or if
+the drain has failed. The annotation `example.test/drain` then says why.
+
+In addition to the RBAC permissions for a drain, the operator needs to `get`, `list` and
 `watch` NodePools and to `delete` nodes.
 """
 
@@ -12,11 +16,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from attrs import frozen
 
 from eviction import Deadline, Drainer, Requeue
-from informer import Metadata, NotFoundError, QuarantinedError, Resource
+from informer import KubeObject, Metadata, NotFoundError, QuarantinedError, Resource
 from informer.controller import Context, Manager
 from informer.resources import NODES
 
@@ -24,6 +29,8 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 POOL = "hypershift.openshift.io/nodePool"
 SINCE = "example.test/retiring-since"
 KEEP_CORDON = "example.test/cordoned-before-retiring"
+PROGRESS = "example.test/drain"
+LAST_CHANCE = timedelta(minutes=5)
 
 
 @frozen
@@ -43,19 +50,39 @@ class NodePool:
     spec: Spec
 
 
-@frozen
-class NodeSpec:
-    """The part of a node's spec that says whether the node is cordoned."""
+def begin(node: dict[str, Any]) -> dict[str, Any]:
+    """Cordon a node, and store the time, so that a restart keeps the deadline."""
+    annotations = node["metadata"].setdefault("annotations", {})
+    spec = node.setdefault("spec", {})
+    if SINCE not in annotations and spec.get("unschedulable"):
+        annotations[KEEP_CORDON] = "true"
+    annotations.setdefault(SINCE, datetime.now(UTC).isoformat())
+    spec["unschedulable"] = True
+    return node
 
-    unschedulable: bool = False
+
+def release(node: dict[str, Any]) -> dict[str, Any]:
+    """Remove the operator's annotations from a node, and lift its own cordon."""
+    annotations = node["metadata"].get("annotations", {})
+    if SINCE in annotations and KEEP_CORDON not in annotations:
+        node.get("spec", {}).pop("unschedulable", None)
+    for key in (SINCE, KEEP_CORDON, PROGRESS):
+        annotations.pop(key, None)
+    return node
 
 
-@frozen
-class Node:
-    """A node."""
-
-    metadata: Metadata
-    spec: NodeSpec = NodeSpec()
+def deadline_for(node: KubeObject, spec: Spec, resumed_at: datetime) -> Deadline:
+    """Return when to switch off a machine that still has pods."""
+    timeouts = [spec.node_drain_timeout]
+    if node.get("status", {}).get("volumesAttached"):
+        timeouts.append(spec.node_volume_detach_timeout)
+    if not all(timeouts):
+        return Deadline()  # no limit
+    limit = sum(timeouts, timedelta(0))
+    started_at = datetime.fromisoformat(node.metadata.annotations[SINCE])
+    # An outage or a typo may have used up the time, so let the evictions run first.
+    last_chance_ends_at = resumed_at + min(limit, LAST_CHANCE)
+    return Deadline.since(started_at, max(limit, last_chance_ends_at - started_at))
 
 
 async def run(
@@ -65,53 +92,58 @@ async def run(
 
     `switch_off` receives the name of a drained node, and must be idempotent.
     """
+    resumed: dict[str, datetime] = {}  # since when each drain has run without a fault
 
-    async def reconcile(node: Node, context: Context) -> Requeue | None:
-        name, since = node.metadata.name, node.metadata.annotations.get(SINCE)
-        pool_name = node.metadata.labels[POOL]
+    async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
+        name, pool_name = node.name, node.metadata.labels[POOL]
+        resumed_at = resumed.pop(name, datetime.now(UTC))
         try:
             spec = pools.lister.get(pool_name, namespace=namespace).spec
-        except (NotFoundError, QuarantinedError):
+        except (NotFoundError, QuarantinedError) as error:
+            if SINCE in node.metadata.annotations:
+                paused = {PROGRESS: f"paused: {error}"}
+                await context.patch({"metadata": {"annotations": paused}})
             return None  # the NodePool's next change triggers a reconcile
         if spec.replicas != 0:
-            if since:  # the NodePool was scaled up again
+            if SINCE in node.metadata.annotations:  # it was scaled up again
                 drainer.forget(name)
-                # Lift only the cordon that this operator has set.
-                keep = KEEP_CORDON in node.metadata.annotations
-                uncordon = {} if keep else {"spec": {"unschedulable": None}}
-                metadata = {"annotations": {SINCE: None, KEEP_CORDON: None}}
-                await context.patch({"metadata": metadata, **uncordon})
+                await context.edit(NODES, name, release)
             return None
-        if not since:  # store the start, so that a restart keeps the deadline
-            since = datetime.now(UTC).isoformat()
-            cordoned = "true" if node.spec.unschedulable else None
-            annotations = {SINCE: since, KEEP_CORDON: cordoned}
-            await context.patch({"metadata": {"annotations": annotations}})
-        started_at = datetime.fromisoformat(since)
-        deadline = Deadline.since(started_at, spec.node_drain_timeout)
-        progress = await drainer.step(
-            name, deadline=deadline, volume_timeout=spec.node_volume_detach_timeout
+        if SINCE not in node.metadata.annotations:
+            node = await context.edit(NODES, name, begin)
+
+        context.check_leader()
+        # Do not pass a deadline, because a step evicts nothing once that has expired.
+        volume_timeout = spec.node_volume_detach_timeout
+        progress = await drainer.step(name, volume_timeout=volume_timeout)
+        await context.patch({"metadata": {"annotations": {PROGRESS: progress.message}}})
+        if not progress.done:
+            if progress.failed or progress.problem or not progress.blocked:
+                return progress.requeue  # the deadline ends only the wait for pods
+            deadline = deadline_for(node, spec, resumed_at)
+            if not deadline.expired:
+                resumed[name] = resumed_at
+                return deadline.clamp(progress.requeue)
+
+        # The next step cannot be undone, so check that the cache was not outdated.
+        pool = await context.get(
+            NODEPOOLS, pool_name, namespace=namespace, model=NodePool
         )
-        await context.patch(
-            {"metadata": {"annotations": {"example.test/drain": progress.message}}}
-        )
-        if not (progress.done or progress.timed_out):
-            return progress.requeue
-        context.event("Retired", progress.message, warning=progress.timed_out)
+        if pool is None or pool.spec != spec:
+            return None
+        context.event("Retired", progress.message, warning=not progress.done)
         context.check_leader()
         await switch_off(name)
         await context.delete(NODES, name)
         return None
 
     def nodes_of(pool: NodePool) -> list[str]:
-        return [
-            node.metadata.name
-            for node in nodes.lister.list(label_selector=f"{POOL}={pool.metadata.name}")
-        ]
+        selector = f"{POOL}={pool.metadata.name}"
+        return [node.name for node in nodes.lister.list(label_selector=selector)]
 
     async with manager:
         pools = manager.factory.informer(NODEPOOLS, model=NodePool, namespace=namespace)
-        nodes = manager.factory.informer(NODES, model=Node, label_selector=POOL)
+        nodes = manager.factory.informer(NODES, label_selector=POOL)
         controller = manager.controller(nodes, reconcile).watches(pools, nodes_of)
         drainer = Drainer(
             manager.factory, wake=controller.add, force=True, delete_emptydir_data=True

@@ -41,7 +41,7 @@ async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
     untouched = await core.get(NODES, nodes["unreadable"])
     api = await account(
         core,
-        may_read(resource),
+        may_read(resource) | {"verbs": ["get", "list", "watch"]},
         {"apiGroups": [""], "resources": ["nodes"], "verbs": ["delete"]},
         {"apiGroups": ["", "events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch"]},
     )
@@ -95,7 +95,7 @@ async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
         at, pods_left = off[nodes["blocked"]]
         assert (at >= datetime.fromisoformat(since) + timedelta(seconds=limit), pods_left) == (True, 2)
         last = await annotations()
-        assert (last[program.SINCE], "time is up" in last["example.test/drain"]) == (since, True)
+        assert (last[program.SINCE], "2 pods not evicted" in last["example.test/drain"]) == (since, True)
         await core.patch(NODES, nodes["blocked"], {"metadata": {"finalizers": None}})
         await retired("blocked")
 
