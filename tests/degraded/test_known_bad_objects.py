@@ -39,14 +39,11 @@ async def test_known_bad_object_is_checked_but_not_decoded(check) -> None:
     assert (changed.entry.problems, deleted.last, len(source.quarantine)) == (listed.entry.problems, None, 0)
 
 
-async def test_deletion_is_not_decoded_even_before_a_relist() -> None:
-    """When a deletion is an object's first event since its key became known-bad, it should not be decoded."""
-    source = DegradedListerWatcher(Scripted(events=[DELETED]), checks=[KNOWN_BAD], decode=out_of_memory)
-    assert await receive(source) == [Deleted("team-a/x", "u-x", "3", None)]
-
-
-async def test_deletion_of_another_object_is_decoded() -> None:
-    """When the deleted object's key is not among the known-bad keys, its final state should be decoded."""
-    other = checks.known_bad({"team-a/y"})
-    source = DegradedListerWatcher(Scripted(events=[DELETED]), checks=[other], decode=lambda obj: obj.name)
+async def test_deletion_of_a_served_object_is_decoded() -> None:
+    """When an object is deleted before its known-bad key has taken effect, handlers should get its final state."""
+    keys = set()
+    script = Scripted([bad("x")], events=[DELETED])
+    source = DegradedListerWatcher(script, checks=[checks.known_bad(keys)], decode=lambda obj: obj.name)
+    await source.list(ListOptions())
+    keys.add("team-a/x")
     assert await receive(source) == [Deleted("team-a/x", "u-x", "3", "x")]
