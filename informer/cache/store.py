@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Generic, TypeVar
 
 from informer.cache.handlers import HandlerRegistry
@@ -87,7 +87,7 @@ class Cache(Generic[T]):
         time_slice.begin()
         # Free the old objects in time slices, because freeing 100,000 at once blocks the event loop for tens of
         # milliseconds. They are first collected in a list, because other threads may still be reading the old state.
-        items = iter(old.items.values())
+        items = chain(old.items.values(), old.quarantined.values())
         replaced: list[Any] = []
         while some := [*islice(items, _RELEASED_AT_ONCE)]:
             replaced += some

@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from contextlib import suppress
 
 import pytest
 
-from informer import Bookmark, DegradedListerWatcher, ListOptions, Quarantine, TooManyBadObjectsError, checks
+from informer import (
+    Bookmark,
+    DegradedListerWatcher,
+    ListOptions,
+    Page,
+    Quarantine,
+    SharedInformer,
+    TooManyBadObjectsError,
+    checks,
+)
 from informer.core._aio import TimeSlice
+from informer.testing import FakeListerWatcher
 from tests.degraded.support import Scripted, bad, receive, widget
+from tests.support import WIDGETS
 
 DURATION = [checks.duration("spec.drainTimeout")]
 
@@ -59,3 +71,21 @@ async def test_overridden_clear_missing_decides() -> None:
     await source.list(ListOptions())
     await source.list(ListOptions())
     assert [*source.quarantine] == ["team-a/x"]
+
+
+async def test_cache_frees_old_entries_in_time_slices(monkeypatch) -> None:
+    """When a relist finds many quarantined objects gone, other tasks should run while the cache frees their entries."""
+    source = FakeListerWatcher(WIDGETS)
+    for number in range(300):
+        source.create(f"w{number}", {"drainTimeout": "1"})
+    async with SharedInformer(DegradedListerWatcher(source, checks=DURATION)) as informer:
+        await informer.wait_for_sync()
+        held = weakref.WeakSet(informer.scopes[""].cache.state.quarantined.values())
+        monkeypatch.setattr(source, "list", Scripted(Page([], source.cluster.resource_version)).list)
+        await asyncio.sleep(30)
+        monkeypatch.setattr(TimeSlice, "expired", lambda _: True)
+        relist, counts = asyncio.create_task(informer.relist()), set()
+        while not relist.done():
+            await asyncio.sleep(0)
+            counts.add(len(held))
+    assert any(10 < count < 290 for count in counts)
