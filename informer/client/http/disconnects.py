@@ -58,9 +58,19 @@ def reported(response: Any) -> Iterator[None]:
 
 
 async def read(reading: Awaitable[T]) -> T:
-    """Await a read of a body, and report aiohttp's RuntimeError for a just-closed connection as a broken connection."""
+    """Await a read of a body, with the errors of `closed_as_broken`."""
     try:
         return await reading
+    except RuntimeError:
+        with closed_as_broken():
+            raise
+
+
+@contextmanager
+def closed_as_broken() -> Iterator[None]:
+    """Report aiohttp's RuntimeError for a read from a just-closed connection as a broken connection."""
+    try:
+        yield
     except RuntimeError as error:
         raise _broken() from error
 
