@@ -9,7 +9,13 @@ from tests.bench.rows import IN_THREAD, PAIRS, busy
 
 Results = dict[str, Any]
 
-_COLUMNS = ("Custom resources", "client-go, dynamic", "Pods", "client-go, protobuf")  # of `PAIRS`
+_COLUMNS = (
+    "Custom resources",
+    "client-go, dynamic",
+    "Pods",
+    "client-go, protobuf",
+    "Bare aiohttp reader",
+)  # of `PAIRS`
 _NOT_MEASURED = "not measured"
 
 
@@ -63,7 +69,7 @@ def _client_go(part: Results) -> str:
     found = {row["row"]: row for row in part["rows"]}
 
     def line(label: str, span: str, cell: Callable[[dict[str, float]], str]) -> list[str]:
-        costs = [found[row.name].get(span) for row in PAIRS]
+        costs = [found.get(row.name, {}).get(span) for row in PAIRS]
         return [label, *((one and cell(one)) or _NOT_MEASURED for one in costs)]
 
     rates = [rate for rate, _ in part["bursts"]]

@@ -39,8 +39,9 @@ PLAIN = _custom("custom resources: informer")
 CHECKED = _custom("custom resources: informer, two checks", checked=True)
 PODS = _pods("pods: informer")
 UVLOOP = _pods("pods: informer on uvloop", uvloop=True)
+BARE_READER = Row("pods: bare aiohttp reader", {"row": "bare reader"}, PROTOBUF.name)
 
-PAIRS = (CHECKED, DYNAMIC, PODS, PROTOBUF)
+PAIRS = (CHECKED, DYNAMIC, PODS, PROTOBUF, BARE_READER)
 TABLE = (
     Row(
         "custom resources: receive and keep the bytes",
@@ -50,6 +51,7 @@ TABLE = (
     CHECKED,
     DYNAMIC,
     Row("pods: receive and keep the bytes", {"row": "floor", "path": "/api/v1/pods"}, PROTOBUF.name),
+    BARE_READER,
     PODS,
     UVLOOP,
     _pods("pods: informer, `managed_fields=False`", source={"managed_fields": False}),
@@ -126,7 +128,7 @@ def busy(row: Row) -> Row:
     return Row(f"{row.name}, busy", {**row.spec, "busy": True})
 
 
-COUNTED = (PODS, PLAIN, CHECKED)
+COUNTED = (BARE_READER, PODS, PLAIN, CHECKED)
 """The rows whose instructions callgrind counts; Go programs do not run in it."""
 
 QUIET, RATES = 50, (500, 2_000)

@@ -294,7 +294,7 @@ def test_missing_result_is_shown_as_not_measured():
     machine = {"release": "1.0", "python": "3.11", "date": "2026-01-01"}
     part = {"machine": machine, "objects": 5, "bursts": [[500, 1]], "runs": 1, "rows": rows}
     lines = report.page_tables({"real": part})["informers"].splitlines()
-    assert "| Latency at 500/s, ms | 9.5 / 19 | not measured | 9.5 / 19 | not measured |" in lines
+    assert "| Latency at 500/s, ms | 9.5 / 19 | not measured | 9.5 / 19 | not measured | 9.5 / 19 |" in lines
     assert lines[-1] == "One run with 5 objects; kube-informer 1.0, Python 3.11, 2026-01-01."
 
 

@@ -13,6 +13,7 @@ from tests.bench.measure import COUNTING, run
 # Imported only when asked for: what a row does not need must not weigh on it.
 ROWS = {
     "floor": "tests.bench.floor",
+    "bare reader": "tests.bench.bare_reader",
     "informer": "tests.bench.ours",
     "kubernetes-asyncio": "tests.bench.theirs",
     "kubernetes": "tests.bench.official",

@@ -1,0 +1,95 @@
+"""A bare aiohttp reader: the least that an asyncio program does to keep a dict of pods up to date.
+
+It decodes each pod's metadata and keeps its bytes. It has no handlers, validation, retries or health. The library only
+opens its connections; the responses are read with aiohttp alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+import msgspec
+
+from informer import connect
+from informer.client.http.api_client import send
+from tests.bench.measure import begin
+from tests.bench.process import Bursts, bring_updates
+
+
+class _Metadata(msgspec.Struct, gc=False, rename="camel"):
+    name: str
+    namespace: str
+    uid: str
+    resource_version: str
+    labels: dict[str, str] = {}
+
+
+class _Pod(msgspec.Struct, gc=False):
+    metadata: _Metadata
+
+
+class _Event(msgspec.Struct, gc=False):
+    object: _Pod
+
+
+class _Page(msgspec.Struct):
+    metadata: dict[str, Any]
+    items: list[msgspec.Raw]
+
+
+_decode_pod = msgspec.json.Decoder(_Pod).decode
+_decode_event = msgspec.json.Decoder(_Event).decode
+_decode_page = msgspec.json.Decoder(_Page).decode
+
+_Store = dict[str, tuple[_Metadata, bytes]]
+
+
+async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:
+    """Return the costs per object of listing in pages of 500, and per event of watching."""
+    store: _Store = {}
+    async with connect(kubeconfig) as api:
+        span = await begin()
+        version = await _list(api, store)
+        result: dict[str, Any] = {"objects": span.costs(objects)}
+        assert len(store) == objects
+        async with await _get(api, {"watch": "true", "resourceVersion": version}) as response:
+            for rate, events in bursts:
+                span = await begin(turns=False)
+                await asyncio.to_thread(bring_updates, go, rate, events)
+                handled = await _read_events(response, store, events)
+                result[f"{rate}"] = {**span.costs(events), "handled": handled}
+    return result
+
+
+async def _get(api: Any, query: dict[str, str]) -> Any:
+    headers = {"Accept": "application/json"}
+    if "watch" in query:
+        headers["Accept-Encoding"] = "identity"  # as the informer does
+    return await send(api, "GET", "/api/v1/pods", query=query, headers=headers, timeout=600)
+
+
+async def _list(api: Any, store: _Store) -> str:
+    """Store all pods, and return the version of the list."""
+    query = {"limit": "500"}
+    while True:
+        async with await _get(api, query) as response:
+            page = _decode_page(await response.read())
+        for item in page.items:
+            metadata = _decode_pod(item).metadata
+            store[f"{metadata.namespace}/{metadata.name}"] = (metadata, bytes(item))
+        if not page.metadata.get("continue"):
+            return str(page.metadata["resourceVersion"])
+        query["continue"] = page.metadata["continue"]
+
+
+async def _read_events(response: Any, store: _Store, count: int) -> dict[str, float]:
+    """Store the next `count` updates, and return the time at which each version was stored."""
+    handled = {}
+    for _ in range(count):
+        line = await response.content.readline()
+        metadata = _decode_event(line).object.metadata
+        store[f"{metadata.namespace}/{metadata.name}"] = (metadata, line)
+        handled[metadata.resource_version] = time.time()
+    return handled
