@@ -151,6 +151,11 @@ async def models(manager: Manager, resource: Resource) -> None:
     async def of_a_pool(pool: Pool, context: Context) -> None:
         await context.patch_status(pool)
         await context.patch_status(pool.wait)  # type: ignore[arg-type]
+        await context.edit(resource, "a", unchanged, model=Pool)
+        await context.edit(resource, "a", unchanged)  # type: ignore[arg-type]  # without a model, it gets a dict
+
+    def unchanged(pool: Pool) -> Pool:
+        return pool
 
     async def of_an_object(obj: KubeObject, context: Context) -> None: ...
 

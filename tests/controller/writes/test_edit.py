@@ -15,6 +15,7 @@ from tests.controller.operating import (
     CACHES,
     CONFIG_MAPS,
     LEASES,
+    NODES,
     SECRETS,
     WEBSITES,
     config_map,
@@ -223,3 +224,36 @@ async def test_micro_time(shop):
     spec = {"renewTime": datetime(2026, 1, 1, tzinfo=UTC)}
     lease = await once(shop, lambda _, context: context.edit(LEASES, "l", lambda obj: obj | {"spec": spec}))
     assert lease["spec"]["renewTime"].startswith("2026-01-01T00:00:00.000000")
+
+
+async def test_missing_status_subresource(shop):
+    """When the status of an existing object gets a 404, the error should say that the CRD lacks the subresource."""
+    shop.faults.add(match(subresource="status"), faults.status_answer(404, "NotFound", 'websites "a" not found'))
+    with pytest.raises(ApiError, match="has no `subresources"):
+        await once(
+            shop,
+            lambda _, context: context.edit(
+                WEBSITES, "a", lambda obj: obj | {"status": {"a": 1}}, subresource="status"
+            ),
+        )
+
+
+async def test_rejected_guess_is_not_learned(shop):
+    """When the server has rejected an edit with a guessed key, a later edit should use the spelling of stored objects."""
+    model = make("attrs", spec=(make("attrs", pod_cidr=(str, "")), REQUIRED))
+    shop.add_resource(NODES)
+    shop.create(NODES, {"metadata": {"name": "new"}, "spec": {}})
+    shop.create(NODES, {"metadata": {"name": "old"}, "spec": {"podCIDR": "a"}})
+    shop.faults.add(match("patch"), faults.status_answer(422, "Invalid", 'unknown field "spec.podCidr"'))
+
+    def change(node):
+        node.spec.pod_cidr = "b"
+        return node
+
+    async def act(_, context):
+        with pytest.raises(ApiError, match="unknown field"):
+            await context.edit(NODES, "new", change, model=model)
+        await context.get(NODES, "old", model=model)
+        return await context.edit(NODES, "new", change, model=model)
+
+    assert (await once(shop, act))["spec"] == {"podCIDR": "b"}
