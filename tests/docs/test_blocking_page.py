@@ -1,6 +1,7 @@
 """The programs of docs/blocking.md. Its WSGI application also runs in tests/real."""
 
 import signal
+from unittest.mock import Mock
 
 import pytest
 
@@ -131,6 +132,26 @@ def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
             assert "'leader': 'b'" in capsys.readouterr().out
             names["end_election"](api, config_maps)
             assert len(config_maps.lister) == 0
+
+
+@pytest.mark.long
+def test_end_election_spares_a_newer_config_map(server, tmp_path):
+    """When the cache still shows a ConfigMap that has been replaced, `end_election` should not delete the new one."""
+    official = pytest.importorskip("kubernetes")
+    server.add_resource(CONFIG_MAPS)
+    server.create(CONFIG_MAPS, {"metadata": {"name": "election", "namespace": "shop"}})
+    outdated = Mock(lister={"shop/election": Mock(uid="an-earlier-uid")})
+    client = official.config.new_client_from_config(str(tmp_path / "kubeconfig"))
+    with client, pytest.raises(official.client.ApiException, match="409"):
+        program("blocking", "end_election")["end_election"](official.client.CoreV1Api(client), outdated)
+    assert len(server.objects(CONFIG_MAPS)) == 1
+
+
+def test_successful_drain_keeps_its_cordon(server, client):
+    """When the drain in `drain_or_undo` from docs/blocking.md succeeds, the node should stay cordoned."""
+    server.create(NODES, {"metadata": {"name": "two"}, "spec": {}})
+    program("blocking", "drain_or_undo")["drain_or_undo"](client, ["two"])
+    assert server.get(NODES, "two")["spec"] == {"unschedulable": True}
 
 
 def test_failed_drain_undoes_only_its_own_cordon(server, client):

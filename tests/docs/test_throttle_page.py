@@ -42,6 +42,13 @@ def test_readme_example_throttles_only_the_blocked_node():
     assert names["one_pass"](["free"], evict) == Requeue.DONE
 
 
+def test_readme_example_goes_on_after_an_exception(capsys):
+    """When `evict` raises for one node, the README's eviction loop should print the error and try the next node."""
+    evict = Mock(side_effect=[ValueError("a pod has no controller"), []])
+    assert program(README, "one_pass")["one_pass"](["broken", "free"], evict) != Requeue.DONE
+    assert (evict.call_count, capsys.readouterr().out) == (2, "broken a pod has no controller\n")
+
+
 def test_example_eviction_loop_requeues_for_the_nearest_deadline():
     """When several nodes are draining and one drain will time out in 10 s, the example eviction loop in
     docs/throttle.md should ask to be requeued within those 10 s.

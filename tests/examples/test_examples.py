@@ -8,11 +8,12 @@ import importlib.util
 import logging
 import sys
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from attrs import define, field
@@ -37,6 +38,14 @@ def example(name: str) -> ModuleType:
     sys.modules[spec.name] = module  # where attrs looks annotations up
     spec.loader.exec_module(module)
     return module
+
+
+def use_virtual_clocks(names: dict[str, Any]) -> None:
+    """Put a program's deadlines and requeues on virtual time."""
+    clock = asyncio.get_running_loop().time
+    names["datetime"] = SimpleNamespace(now=lambda _zone: now(), fromisoformat=datetime.fromisoformat)
+    names["Deadline"] = Mock(wraps=Deadline, since=lambda *limit: Deadline.since(*limit, now=now(), clock=clock))
+    names["PassResults"] = partial(PassResults, clock=clock)
 
 
 @contextlib.asynccontextmanager
@@ -72,6 +81,7 @@ def pool(server: FakeApiServer, name: str, timeout: str = "10m", **metadata: Any
 async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, float]]]:
     """The operator, a pool with this spec, and its node n0. Yields the server, and when each machine was switched off."""
     program, off = example("nodepools"), dict[str, float]()
+    use_virtual_clocks(vars(program))
 
     async def switch_off(node: str) -> None:
         off.setdefault(node, server.elapsed)
@@ -150,6 +160,44 @@ async def test_drain_pauses_while_its_node_pool_is_invalid() -> None:
         server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1h"}}, namespace="clusters")
         await asyncio.sleep(2)
         assert (len(server.evicted), list(off)) == (1, ["n0"])
+
+
+async def test_pool_that_is_repaired_after_its_deadline_is_drained_first() -> None:
+    """When a typo pauses a drain until after its deadline, the example NodePool operator should say so, and evict the
+    pods at the pace of their PDB before it switches off the machine.
+    """
+    async with retiring(replicas=0, nodeDrainTimeout="1m") as (server, off):
+        server.budget("web", 0)
+        pods = [server.pod("n0") for _ in range(3)]
+        await asyncio.sleep(10)
+        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
+        await asyncio.sleep(1)
+        server.budget("web", 1, replaced_after=10)
+        await asyncio.sleep(100)
+        assert "nodeDrainTimeout" in server.get(NODES, "n0")["metadata"]["annotations"]["example.test/drain"]
+        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1m"}}, namespace="clusters")
+        await asyncio.sleep(30)
+        assert max(server.removed[pod] for pod in pods) <= off["n0"]
+
+
+@pytest.mark.parametrize(
+    ("started_ago", "volume_timeout", "expected"),
+    [(0, None, {"n0": 600}), (100, None, {"n0": 500}), (9000, None, {"n0": 300}), (0, "1m", {"n0": 660}), (0, "0", {})],
+)
+async def test_blocked_machine_is_switched_off_after_its_timeouts(
+    started_ago: int, volume_timeout: str | None, expected: dict[str, int]
+) -> None:
+    """When a PDB blocks a drain, the example NodePool operator should switch off the machine at the stored deadline, but
+    only after it has tried for five minutes itself. An attached volume should add its own timeout.
+    """
+    spec = {"nodeDrainTimeout": "10m", "nodeVolumeDetachTimeout": volume_timeout or "0"}
+    async with retiring(replicas=0, **spec) as (server, off):
+        since = (now() - timedelta(seconds=started_ago)).isoformat()
+        server.patch(NODES, "n0", {"metadata": {"annotations": {"example.test/retiring-since": since}}})
+        server.budget("web", 0)
+        server.pod("n0", detaches_after=1 if volume_timeout else None)
+        await asyncio.sleep(700)
+    assert off == pytest.approx(expected, abs=1)
 
 
 # ---------------------------------------------------------------------- collector.py
@@ -289,9 +337,7 @@ async def test_maintenance_paces_each_node_separately() -> None:
     program = example("maintenance")
 
     clock = asyncio.get_running_loop().time
-    program.datetime = SimpleNamespace(now=lambda _zone: now(), fromisoformat=datetime.fromisoformat)
-    program.Deadline = SimpleNamespace(since=lambda *limit: Deadline.since(*limit, now=now(), clock=clock))
-    program.PassResults = partial(PassResults, clock=clock)
+    use_virtual_clocks(vars(program))
 
     def writes(node: str) -> list[float]:
         return [round(one.time - start, 1) for one in server.requests if one.method == "PATCH" and one.name == node]
@@ -351,3 +397,25 @@ async def test_a_maintenance_keeps_the_cordon_of_someone_else() -> None:
             await asyncio.sleep(5)
         assert [server.cordoned(node) for node in nodes] == [False, True, False]
         assert not any(node["metadata"].get("annotations") for node in server.objects(NODES))
+
+
+async def test_maintenance_does_not_trust_an_outdated_cache_of_pods() -> None:
+    """When the watch of pods is failing and has missed a pod, the example maintenance operator should not call that
+    pod's node drained.
+    """
+    program = example("maintenance")
+    use_virtual_clocks(vars(program))
+    async with Simulation() as server, server.api_client() as api:
+        server.add_resource(program.MAINTENANCES)
+        server.patch(NODES, *server.nodes(1), {"metadata": {"labels": {"pool": "a"}}})
+        manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False)
+        async with running(program.run(manager)):
+            await asyncio.sleep(5)
+            server.forbid(PODS)
+            server.end_watches(PODS)
+            await asyncio.sleep(5)
+            server.pod("n0")
+            spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "1h"}
+            server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
+            await asyncio.sleep(10)
+            assert server.get(NODES, "n0")["metadata"]["annotations"][program.STATE] == "draining"

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from informer import InformerOptions
+from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from tests.examples.test_examples import example
+from tests.examples.test_examples import example, running
 from tests.real.clusters import Cluster, may_read, wait_until
 from tests.real.draining import NODES, PODS, Pool
 
@@ -69,13 +69,13 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     api.call_api = record
     options = InformerOptions(registry=registry)
     manager = Manager("maintenance", leader_election=False, api=api, port=None, handle_signals=False, options=options)
-    running = asyncio.ensure_future(program.run(manager, resource))
+    task = asyncio.ensure_future(program.run(manager, resource))
     try:
         await wait_until(has_begun)
         await asyncio.sleep(100)
     finally:
         await manager.stop()
-        await running
+        await task
 
     seconds = (datetime.now(UTC) - sent[0][0]).total_seconds()
     states = {name: (await annotations(name)).get(program.STATE) for name in nodes}
@@ -97,3 +97,65 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     assert await pool.pods(nodes["free"]) == {}
     assert not await pool.cordoned(nodes["unreadable"])
     assert [one.getMessage() for one in caplog.records if one.name == "maintenance"] == []
+
+
+async def test_maintenance_survives_several_faults(
+    core: Cluster, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When the operator in docs/examples/maintenance.py may not evict, restarts, and meets a quarantined pod and a typo,
+    it should say why it waits, call only empty nodes drained, and in the end lift only its own cordon.
+    """
+    program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
+    labels = {f"{pool.namespace}.test/pool": "blue"}
+    blocked, cordoned = await pool.nodes(2, **labels)
+    await pool.app("db", 1, nodeSelector={"kubernetes.io/hostname": blocked})
+    await pool.app("web", 1, nodeSelector={"kubernetes.io/hostname": cordoned})
+    await pool.budget("db", 0)
+    await core.patch(NODES, cordoned, {"spec": {"unschedulable": True}})
+    spec = {"nodeSelector": labels, "drainTimeout": "1h"}
+    await core.create(resource, {"metadata": {"name": "blue", "namespace": pool.namespace}, "spec": spec})
+    invalid_pods, create_informer = set(await pool.pods(blocked)), InformerFactory.informer
+
+    def with_check(factory: InformerFactory, watched: Resource, **arguments: Any) -> Any:
+        return create_informer(factory, watched, checks=[checks.known_bad(invalid_pods)], **arguments)
+
+    async def operate(*more: dict[str, Any]) -> None:
+        may_patch = {"apiGroups": [""], "resources": ["nodes"], "verbs": ["patch"]}
+        account = await core.account(*map(may_read, (resource, NODES, PODS)), may_patch, *more)
+        api, options = await core.api_client(kubeconfig=account), InformerOptions(registry=CollectorRegistry())
+        manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        await program.run(manager, resource)
+
+    async def states_become(*expected: str | None) -> None:
+        async def reached() -> bool:
+            nodes = [await core.get(NODES, name) for name in (blocked, cordoned)]
+            return tuple(node["metadata"]["annotations"].get(program.STATE) for node in nodes) == expected
+
+        await wait_until(reached)
+
+    async def logs(text: str) -> None:
+        async def is_logged() -> bool:
+            return text in caplog.text
+
+        await wait_until(is_logged)
+
+    monkeypatch.setattr(InformerFactory, "informer", with_check)
+    may_evict = {"apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"]}
+    async with running(operate()):
+        await logs('cannot create resource "pods/eviction"')
+        await states_become("draining", "draining")
+    async with running(operate(may_evict)):
+        await states_become("draining", "drained")
+
+    await core.patch(resource, "blue", {"spec": {"drainTimeout": "1"}}, namespace=pool.namespace)
+    await pool.allow("db", 1)
+    async with running(operate(may_evict)):
+        await logs("spec.drainTimeout")
+        await asyncio.sleep(3)  # for a pass
+        assert (await pool.cordoned(blocked), set(await pool.pods(blocked))) == (True, invalid_pods)
+        await core.patch(resource, "blue", {"spec": spec}, namespace=pool.namespace)
+        await states_become("drained", "drained")
+        assert await pool.pods(blocked, cordoned) == {}
+        await core.request("DELETE", resource.path(pool.namespace, "blue"))
+        await states_become(None, None)
+    assert (await pool.cordoned(blocked), await pool.cordoned(cordoned)) == (False, True)

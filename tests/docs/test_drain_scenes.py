@@ -1,0 +1,349 @@
+"""The manual's programs that evict pods or drain nodes, in the shared scenes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from datetime import timedelta
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from eviction import Deadline, EvictionThrottle
+from informer import Resource, checks
+from informer.resources import NODES, PODS
+from informer.testing import now
+from tests.docs.pages import load
+from tests.docs.scenes import Change, Example
+from tests.eviction.drains.simulation import Simulation
+from tests.examples.test_examples import use_virtual_clocks
+
+NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
+MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance")
+POOL = "hypershift.openshift.io/nodePool"
+
+POD_CHECKS = ((PODS, checks.duration("metadata.annotations.ttl")),)
+POD_TYPO = Change(PODS, "default/db-0", {"metadata": {"annotations": {"ttl": "1"}}})
+NO_NODE_SPEC = Change(NODES, "n0", {"spec": None})
+NO_POD_LABELS = Change(PODS, "default/db-0", {"metadata": {"labels": None}})
+
+
+class Draining(Example):
+    """The program has to empty n0 and n1, and to leave n2 alone. Typos and omissions concern n0."""
+
+    server_class = Simulation
+    nodes = ("n0", "n1")
+    omissions = (NO_NODE_SPEC, NO_POD_LABELS)
+    edits = (Change(NODES, "n0", {"metadata": {"annotations": {"rack": "7"}}}),)
+    detaches_after = None
+
+    def arrange(self):
+        self.server.nodes(3)
+        self.server.pod("n0", "db", detaches_after=self.detaches_after)
+        self.server.pod("n1", "web")
+        self.server.pod("n2", "bystander")
+
+    def annotations(self, node):
+        return self.server.get(NODES, node)["metadata"].get("annotations", {})
+
+    def reports(self):
+        return [json.dumps(self.annotations(node)) for node in self.objects(NODES)]
+
+    def is_called_drained(self, _node):
+        """Return whether the program has told its user that a node is drained."""
+        raise NotImplementedError
+
+    def check_safe(self):
+        assert (self.server.on("n2"), self.server.cordoned("n2")) == (["bystander-2"], False)
+        for node in filter(self.is_called_drained, self.nodes):
+            assert not self.server.on(node), f"{node} is called drained, but has a pod"
+            assert self.server.cordoned(node), f"{node} is called drained, but is schedulable"
+
+    def check_others(self):
+        assert self.is_called_drained("n1")
+
+    def check_done(self):
+        assert all(map(self.is_called_drained, self.nodes))
+        if self.changed in self.edits:
+            assert self.annotations("n0")["rack"] == "7"
+
+
+# ---------------------------------------------------------------------- throttle.md and the README
+
+
+class Evicting(Draining):
+    """A program that only sends evictions. `has_returned` is set once it claims that all of them were accepted."""
+
+    omissions = (NO_POD_LABELS,)
+    edits = (Change(PODS, "default/db-0", None),)
+    has_returned = False
+
+    def evicted_nodes(self):
+        return {node for _, node, _ in self.server.evicted}
+
+    def check_safe(self):
+        assert "n2" not in self.evicted_nodes()
+        if self.has_returned:
+            self.check_done()
+
+    def check_others(self):
+        assert "n1" in self.evicted_nodes()
+
+    def check_done(self):
+        assert self.evicted_nodes() == {*self.nodes}
+
+
+class TestEvictAll(Evicting):
+    program = "throttle: evict_all"
+    checks = POD_CHECKS
+    typos = (POD_TYPO,)
+
+    async def run(self):
+        use_virtual_clocks(self.names)
+        await self.names["evict_all"](self.api, [*self.nodes])
+        self.has_returned = True
+
+
+class TestEvictOnce(Evicting):
+    program = "throttle: evict_once"
+
+    async def run(self):
+        self.names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
+        await asyncio.gather(*map(self.evict, self.nodes))
+        self.has_returned = True
+
+    async def evict(self, node):
+        pods = [self.server.get(PODS, name) for name in self.server.on(node)]
+        delay = 0
+        while delay is not None:
+            await asyncio.sleep(delay)
+            delay = (await self.names["evict_once"](self.api, node, pods)).delay
+
+
+class OnePass(Evicting):
+    """A `one_pass` with the guide's `evict`. An exception ends the program, as it would end a user's loop."""
+
+    blocking = True
+
+    async def run(self):
+        official = pytest.importorskip("kubernetes")
+        use_virtual_clocks(self.names)
+        self.names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
+        self.started_at = now()
+        with official.config.new_client_from_config(str(self.directory / "kubeconfig")) as client:
+            evict = partial(load("throttle: evict")["evict"], official.client.CoreV1Api(client))
+            while nodes := [node for node in self.nodes if self.server.on(node)]:
+                if (delay := (await self.one_pass(nodes, evict)).delay) is None:
+                    break
+                await asyncio.sleep(delay)
+        self.has_returned = True
+
+    def arrange(self):
+        super().arrange()
+        for pod in self.server.objects(PODS):
+            pod["spec"]["containers"] = [{"name": "main"}]  # the official client requires them
+            self.server.store(pod)
+
+
+class TestReadmePass(OnePass):
+    program = "README: one_pass"
+
+    async def one_pass(self, nodes, evict):
+        return await asyncio.to_thread(self.names["one_pass"], nodes, evict)
+
+
+class TestGuidePass(OnePass):
+    program = "throttle: one_pass"
+
+    async def one_pass(self, nodes, evict):
+        # Virtual time cannot be read in the thread.
+        since = partial(Deadline.since, now=now(), clock=asyncio.get_running_loop().time)
+        self.names["Deadline"] = SimpleNamespace(since=since)
+        drains = dict.fromkeys(nodes, self.started_at)
+        return (await asyncio.to_thread(self.names["one_pass"], drains, evict, self.names["throttle"])).requeue
+
+
+# ---------------------------------------------------------------------- eviction.md
+
+
+class TestRetire(Draining):
+    program = "eviction: retire"
+    has_returned = False
+
+    async def run(self):
+        await self.names["retire"]([*self.nodes])
+        self.has_returned = True
+
+    def is_called_drained(self, _node):
+        return self.has_returned
+
+
+class TestDrainWherePossible(Draining):
+    program = "eviction: drain_where_possible"
+    omissions = (*Draining.omissions, Change(PODS, "default/db-0", {"metadata": {"ownerReferences": None}}))
+
+    async def run(self):
+        await self.names["drain_where_possible"]([*self.nodes])
+
+    def is_called_drained(self, node):
+        return not self.server.on(node)
+
+
+class TestOperate(Draining):
+    program = "eviction: operate"
+
+    def arrange(self):
+        super().arrange()
+        for node in self.nodes:
+            self.server.patch(NODES, node, {"metadata": {"labels": {"example.test/drain": ""}}})
+
+    async def run(self):
+        await self.names["operate"](self.manager())
+
+    def is_called_drained(self, node):
+        return self.annotations(node).get("example.test/drain") == f"{node}: drained"
+
+
+# ---------------------------------------------------------------------- examples/
+
+
+class TestDrainer(Draining):
+    program = "examples/drainer.py"
+    typos = (Change(NODES, "n0", {"metadata": {"annotations": {"example.test/drain-since": "today"}}}),)
+
+    def arrange(self):
+        super().arrange()
+        for node in self.nodes:
+            annotations = {"example.test/drain-since": now().isoformat()}
+            self.server.patch(NODES, node, {"metadata": {"annotations": annotations}})
+
+    async def run(self):
+        use_virtual_clocks(self.names)
+        await self.names["run"](self.manager(), CollectorRegistry())
+
+    def conditions(self, node):
+        return self.server.get(NODES, node).get("status", {}).get("conditions", [])
+
+    def reports(self):
+        return [one["message"] for node in self.nodes for one in self.conditions(node)]
+
+    def is_called_drained(self, node):
+        return any(one["status"] == "True" for one in self.conditions(node))
+
+
+class TestMaintenance(Draining):
+    program = "examples/maintenance.py"
+    resources = (MAINTENANCES,)
+    checks = POD_CHECKS
+    typos = (POD_TYPO, Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "1"}}))
+
+    def arrange(self):
+        super().arrange()
+        for node in self.nodes:
+            self.server.patch(NODES, node, {"metadata": {"labels": {"pool": node}}})
+            spec = {"nodeSelector": {"pool": node}, "drainTimeout": "1h"}
+            self.server.create(MAINTENANCES, {"metadata": {"name": node}, "spec": spec})
+
+    async def run(self):
+        use_virtual_clocks(self.names)
+        await self.names["run"](self.manager())
+
+    def is_called_drained(self, node):
+        return self.annotations(node).get("example.test/maintenance") == "drained"
+
+
+class TestNodePools(Draining):
+    """Every lasting fault outlasts the drain's timeout. The wait for n0's volume has no limit."""
+
+    program = "examples/nodepools.py"
+    resources = (NODEPOOLS,)
+    detaches_after = 2
+    typos = (Change(NODEPOOLS, "default/n0", {"spec": {"nodeDrainTimeout": "1"}}),)
+    omissions = (*Draining.omissions, Change(NODEPOOLS, "default/n0", {"spec": {"nodeDrainTimeout": None}}))
+    edits = ()
+
+    def arrange(self):
+        super().arrange()
+        self.off = set()
+        self.lost = []
+        for node in self.nodes:
+            self.server.patch(NODES, node, {"metadata": {"labels": {POOL: node}}})
+            spec = {"replicas": 0, "nodeDrainTimeout": "45s"}
+            self.server.create(NODEPOOLS, {"metadata": {"name": node}, "spec": spec})
+
+    async def run(self):
+        use_virtual_clocks(self.names)
+        await self.names["run"](self.manager(), "default", self.switch_off)
+
+    async def switch_off(self, node):
+        self.off.add(node)
+        self.lost += self.server.on(node)
+        # A drain does not need VolumeAttachments. Without them, a volume counts as detached once it is unmounted.
+        statuses = {one.status for one in self.server.requests if one.plural == "volumeattachments"}
+        is_mounted = self.server.get(NODES, node).get("status", {}).get("volumesAttached")
+        if is_mounted or statuses.isdisjoint({403, 404}):
+            self.lost += [f"volume {volume}" for volume, host in self.server.attached.items() if host == node]
+
+    def is_called_drained(self, node):
+        return node not in self.objects(NODES)
+
+    def check_safe(self):
+        assert not self.lost, f"a machine was switched off with {self.lost}"
+        assert {*filter(self.is_called_drained, self.nodes)} <= self.off <= {*self.nodes}
+
+
+class TestNodePoolsAfterDowntime(TestNodePools):
+    """The operator starts after the deadline. The pod of n0 is gone but its volume is attached, and n1 has its pod."""
+
+    detaches_after = 4
+    omissions = ()
+
+    def arrange(self):
+        super().arrange()
+        self.server.remove("db-0")
+        for node in self.nodes:
+            annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
+            self.server.patch(NODES, node, {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
+
+
+class CalledOff:
+    """A PDB blocks the drain of n0, which is called off. An administrator may cordon n0 at any point."""
+
+    nodes = ("n0",)
+    typos = omissions = ()
+    edits = (Change(NODES, "n0", {"spec": {"unschedulable": True}}),)
+
+    def arrange(self):
+        super().arrange()
+        self.server.budget("db", 0)
+        self.was_cordoned_before_the_edit = False
+
+    def check_safe(self):
+        assert self.server.on("n0") == ["db-0"]
+        if not self.changed:
+            self.was_cordoned_before_the_edit = self.server.cordoned("n0")
+
+    def check_done(self):
+        # Cordoning a cordoned node leaves no trace, so no program can respect that.
+        assert self.server.cordoned("n0") == bool(self.changed and not self.was_cordoned_before_the_edit)
+        assert not [name for name in self.annotations("n0") if name.endswith("since")]
+
+
+class TestMaintenanceCalledOff(CalledOff, TestMaintenance):
+    async def story(self):
+        await asyncio.sleep(5)
+        self.server.delete(MAINTENANCES, "n0")
+
+
+class TestNodePoolsCalledOff(CalledOff, TestNodePools):
+    detaches_after = None  # so the deadline applies, and expires while the cache of NodePools is outdated
+
+    def check_safe(self):
+        super().check_safe()
+        assert not self.off
+
+    async def story(self):
+        await asyncio.sleep(5)
+        self.server.patch(NODEPOOLS, "n0", {"spec": {"replicas": 1}})
