@@ -7,7 +7,7 @@ API server is overloaded.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from attrs import define, frozen
 
@@ -53,6 +53,25 @@ def requested_wait(refusal: Refusal) -> float | None:
     return min(wait, MAX_RETRY_AFTER) if wait is not None and wait > 0 else None
 
 
+def is_transient(refusal: Refusal) -> bool:
+    """Return whether the request failed in a way that a prompt retry may overcome, such as a 500 or an expired token."""
+    return refusal.kind is RefusalKind.TRANSIENT or refusal.status == _UNAUTHORIZED
+
+
+class Attempt(Protocol):
+    """The state of a key's latest attempt that determines its delay.
+
+    Attributes:
+        attempts: The number of consecutive rejected attempts, including this one.
+        earlier_failures: The number of consecutive attempts before this one that had a transient failure.
+        draw: The random number for the jitter, once `BackoffPolicy` has drawn it.
+    """
+
+    attempts: int
+    earlier_failures: int
+    draw: float | None
+
+
 @frozen(kw_only=True)
 class BackoffPolicy:
     """The retry delays of one throttle. The attributes are the arguments of `EvictionThrottle` with the same names.
@@ -83,28 +102,31 @@ class BackoffPolicy:
         """
         return self.interval if self.factor == 1 else 2 * self.longest
 
-    def wait_after_attempts(self, attempts: int) -> float:
-        """Return the delay in seconds after this many consecutive rejected attempts. Jitter never shortens the delay."""
-        growth = self.factor ** min(attempts - 1, 60)
-        return min(self.interval * growth, self.longest) * (1 + self.jitter * self.rng())
+    def interval_after(self, attempt: Attempt) -> float:
+        """Return the interval in seconds after a rejected attempt, with backoff. Jitter never shortens the interval."""
+        # Draw once per attempt. With a draw per pod, the largest would win, and that is nearly the same for all keys.
+        if attempt.draw is None:
+            attempt.draw = self.rng()
+        growth = self.factor ** min(attempt.attempts - 1, 60)
+        return min(self.interval * growth, self.longest) * (1 + self.jitter * attempt.draw)
 
-    def wait_after(self, refusal: Refusal, attempts: int) -> tuple[float, bool]:
+    def wait_after(self, refusal: Refusal, attempt: Attempt) -> tuple[float, bool]:
         """Return the delay in seconds after this rejection, and whether that delay came from the server's Retry-After."""
         requested = requested_wait(refusal)
         if requested is not None and refusal.kind is RefusalKind.BUDGET_NOT_OBSERVED:
             # For this kind alone, the server's Retry-After applies even if it is shorter than our own delay.
             return requested, True
-        own = self._own_wait(refusal, attempts)
+        own = self._own_wait(refusal, attempt)
         return (requested, True) if requested is not None and requested > own else (own, False)
 
-    def _own_wait(self, refusal: Refusal, attempts: int) -> float:
+    def _own_wait(self, refusal: Refusal, attempt: Attempt) -> float:
         if needs_human(refusal):
             return self.longest
         if refusal.kind in _SETTLING:
             return min(SETTLING_SECONDS, self.interval)
-        if refusal.kind is RefusalKind.TRANSIENT or refusal.status == _UNAUTHORIZED:
-            return min(2.0 ** min(attempts - 1, 60), self.interval)
-        return self.wait_after_attempts(attempts)
+        if is_transient(refusal):
+            return min(2.0 ** min(attempt.earlier_failures, 60), self.interval)
+        return self.interval_after(attempt)
 
 
 @define

@@ -41,7 +41,7 @@ from attrs import define, field, frozen
 from msgspec import Struct
 
 from eviction.decide.arguments import require_clock, require_key, require_member
-from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human, requested_wait
+from eviction.decide.backoff import BackoffPolicy, OverloadPause, is_transient, needs_human, requested_wait
 from eviction.decide.refusal import Refusal, RefusalKind
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
@@ -303,6 +303,7 @@ class EvictionThrottle:
             entry = _Entry(key, "in flight", now + self._reserved, now, self._marks)
             if last is not None:
                 entry.attempts, entry.refusal, entry.blocked_since = last.attempts, last.refusal, last.blocked_since
+                entry.earlier_failures = last.failures
                 last.state = "void"
             self._entries[key] = entry
             self._queue.append(entry)
@@ -424,10 +425,14 @@ class EvictionThrottle:
                 # The earlier rejection needed a person, so its delay was long. This rejection is temporary, so drop
                 # that delay.
                 entry.due = entry.not_before = now
+            if is_transient(refusal):
+                entry.failures = entry.earlier_failures + 1
+            elif overloaded:  # The server has not recovered, so its series of failures is not over.
+                entry.failures = max(entry.failures, entry.earlier_failures)
             state: Reason = "overload"
             wait = self._pause.until - now
             if not overloaded:
-                wait, by_server = self._policy.wait_after(refusal, entry.attempts)
+                wait, by_server = self._policy.wait_after(refusal, entry)
                 state = "retry-after" if by_server else "interval"
             if (requested := requested_wait(refusal)) is not None:
                 entry.not_before = max(entry.not_before, now + requested)
@@ -442,7 +447,7 @@ class EvictionThrottle:
             elif entry.state in ("in flight", "cleared"):
                 now = self._now()
                 self._arm(entry, now)
-                entry.due = now + self._policy.wait_after_attempts(entry.attempts)
+                entry.due = now + self._policy.interval_after(entry)
 
     # ------------------------------------------------------------------ called with the lock held
 
@@ -452,6 +457,7 @@ class EvictionThrottle:
             now = self._now()
             entry.state, entry.due, entry.since, entry.touched = "cleared", now, now, self._marks
             entry.attempts, entry.refusal, entry.blocked_since = 0, None, None
+            entry.earlier_failures = 0
 
     def _arm(self, entry: _Entry, now: float) -> None:
         entry.state, entry.due, entry.since, entry.touched = "interval", now, now, self._marks
@@ -533,6 +539,9 @@ class _Entry(Struct, gc=False, eq=False):
     # number would allocate one more int object for each entry.
     touched: int
     attempts: int = 0  # Consecutive rejected attempts.
+    failures: int = 0  # Consecutive attempts with a transient failure, up to and including this one.
+    earlier_failures: int = 0  # `failures` of the previous attempt.
+    draw: float | None = None  # The random number for this attempt's jitter.
     refusal: Refusal | None = None
     blocked_since: float | None = None
     not_before: float = float("-inf")  # When the server's Retry-After ends. `release` never moves `due` before this.

@@ -1006,3 +1006,30 @@ def test_with_statement_on_a_denied_attempt_raises_type_error(throttle) -> None:
     block(throttle, "n1")
     with pytest.raises(TypeError, match=r"'n1' has to wait.*`if permit:`"), throttle.acquire("n1"):
         pytest.fail("the block must not run")
+
+
+@pytest.mark.parametrize(
+    "failure", [Refusal(RefusalKind.TRANSIENT, ""), Refusal(RefusalKind.FORBIDDEN, "", status=401)]
+)
+def test_transient_backoff_counts_only_consecutive_failures(throttle, clock, failure) -> None:
+    """When a request fails after a PDB has blocked the node for a while, it should back off from one second."""
+    overload = Refusal(RefusalKind.OVERLOADED, "", retry_after=7)
+    delays = []
+    for refusal in [BLOCKED, BLOCKED, failure, failure, overload, failure, BLOCKED, failure]:
+        with take(throttle, "n1") as permit:
+            permit.refused(refusal)
+            permit.refused(refusal)
+        delays.append(permit.requeue.delay)
+        clock.advance(30)
+    assert delays == [30, 30, 1, 2, 7, 4, 30, 1]
+
+
+def test_jitter_is_drawn_once_per_attempt(clock) -> None:
+    """When many rejections are reported on one permit, it should use a single random number for all of them."""
+    throttle = EvictionThrottle(30, jitter=0.5, clock=clock, rng=itertools.cycle([0.0, 1.0, 0.5]).__next__)
+    for expected in (30, 45, 37.5):
+        with take(throttle, "n1") as permit:
+            for _ in range(30):
+                permit.refused(BLOCKED)
+        assert permit.requeue.delay == expected
+        clock.advance(expected)
