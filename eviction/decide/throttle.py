@@ -470,7 +470,8 @@ class EvictionThrottle:
         pause = self._pause.until - now
         if pause <= _TICK or (own is not None and own.retry_in >= pause):
             return own
-        if entry is None:
+        # `acquire` may drop an expired entry at any time, so the response must not depend on it.
+        if entry is None or self._is_expired(entry, now):
             return Denied(key, "overload", pause, self._pause.refusal)
         return Denied(key, "overload", pause, entry.refusal or self._pause.refusal, entry.blocked_for(now))
 
@@ -500,11 +501,13 @@ class EvictionThrottle:
                 return
             entry = queue.popleft()
             if entry.state != "void":
-                memory = self._memory if entry.blocked_since is None else self._blocked_memory
-                if now > entry.due + memory:
+                if self._is_expired(entry, now):
                     self._remove(entry)
                 else:
                     queue.append(entry)
+
+    def _is_expired(self, entry: _Entry, now: float) -> bool:
+        return now > entry.due + (self._memory if entry.blocked_since is None else self._blocked_memory)
 
     def _remove(self, entry: _Entry) -> None:
         entry.state = "void"

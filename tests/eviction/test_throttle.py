@@ -1033,3 +1033,15 @@ def test_jitter_is_drawn_once_per_attempt(clock) -> None:
                 permit.refused(BLOCKED)
         assert permit.requeue.delay == expected
         clock.advance(expected)
+
+
+@pytest.mark.parametrize("other_keys", [0, 50])
+def test_peek_and_acquire_agree_about_an_expired_rejection(throttle, clock, other_keys) -> None:
+    """When a key's rejection is too old to be remembered during an overload, it should show the overload instead."""
+    for key in [*range(other_keys), "n1"]:
+        block(throttle, key)
+    clock.advance(600)
+    overload = Refusal(RefusalKind.OVERLOADED, "", retry_after=200)
+    block(throttle, "n2", overload)
+    clock.advance(120)
+    assert throttle.peek("n1") == throttle.acquire("n1") == Denied("n1", "overload", 80, overload)
