@@ -116,7 +116,9 @@ class Deadline:
         if left is None:
             return requeue
         if left <= 0:
-            return Requeue(0.0, overdue=-left)
+            expired = Requeue(0.0, overdue=-left)
+            # Keep what other deadlines have recorded in the requeue, so that `floor` does not delay their passes.
+            return soonest(requeue, expired) if isinstance(requeue, Requeue) else expired
         require_member("requeue", requeue, "after", "a Requeue, such as Requeue.after(seconds)", optional=True)
         return soonest(requeue, Requeue(left, deadline_in=left))
 

@@ -322,3 +322,15 @@ def test_requeue_delay_counts_down_exactly_on_a_fake_clock(clock) -> None:
     results.add("a", Requeue.after(1))
     clock.advance(0.0625)
     assert results.requeue == Requeue.after(0.9375)
+
+
+@pytest.mark.parametrize(("pass_seconds", "expected"), [(0, 2), (3, 0)])
+def test_an_expired_deadline_does_not_hide_another_one(pass_seconds: float, expected: float) -> None:
+    """When a requeue is clamped by an expired deadline and by a later one, it should be due at the later one."""
+    clock, start = Clock(), datetime(2026, 1, 1, tzinfo=UTC)
+    soft, hard = (Deadline.since(start, timeout, now=start, clock=clock) for timeout in (5, 12))
+    clock.advance(10)
+    results = PassResults(floor=30, clock=clock)
+    clock.advance(pass_seconds)
+    results.add("n1", hard.clamp(Requeue.after(30)), deadline=soft)
+    assert results.requeue.delay == expected
