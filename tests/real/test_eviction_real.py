@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from attrs import define
+from kubernetes_asyncio.client import ApiException, CoreV1Api
 
 from eviction import (
     BudgetIndex,
@@ -20,6 +21,7 @@ from eviction import (
     Refusal,
     RefusalKind,
     Requeue,
+    classify_refusal,
     evict,
     evict_node,
 )
@@ -343,3 +345,13 @@ async def test_stale_pdb_cache_delays_evictions_by_one_interval(world: World) ->
     now = 30.0
     result = await world.one_pass("n1", pods, throttle=throttle, budgets=index)
     assert (result.requeue, await world.names()) == (Requeue.DONE, [])
+
+
+@pytest.mark.parametrize(("field", "kind"), [("uid", K.REPLACED), ("resourceVersion", K.CONFLICT)])
+async def test_failed_precondition_of_a_pod_with_uid_in_its_name(world: World, field: str, kind: RefusalKind) -> None:
+    """When a precondition fails for a pod with "uid" in its name, it should be classified by that precondition."""
+    pod = await world.pod("uid-service-0")
+    eviction = {"metadata": {"name": pod.name}, "deleteOptions": {"preconditions": {field: "1"}}}
+    with pytest.raises(ApiException) as caught:
+        await CoreV1Api(world.cluster.client).create_namespaced_pod_eviction(pod.name, pod.namespace, eviction)
+    assert classify_refusal(caught.value).kind is kind
