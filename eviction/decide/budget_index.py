@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Callable, Hashable, Iterable, Iterator
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
@@ -118,7 +119,7 @@ class BudgetIndex:
         /,
         *,
         wake: Callable[[Hashable], object],
-        probe_every: float | None = None,
+        probe_every: float | timedelta | None = None,
         metrics: EvictionMetrics | None = None,
     ) -> None:
         if probe_every is None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import AbstractContextManager
+from datetime import timedelta
 from types import MappingProxyType, TracebackType
 from typing import Final
 
@@ -43,6 +44,8 @@ class PassResults:
     a delay of 30 seconds that was reported 20 seconds ago has 10 seconds left. If one part of the pass raises an
     exception, the other parts still run, and the failed part gets a requeue of its own.
 
+    Each duration can be given in seconds or as a timedelta.
+
     Args:
         floor: The shortest delay to return, in seconds. It prevents a hot loop if a part always reports
             `Requeue.NOW`. It does not apply to the first pass after a deadline, which runs on time.
@@ -58,9 +61,9 @@ class PassResults:
     def __init__(
         self,
         *,
-        floor: float = 0.0,
-        ceiling: float | None = None,
-        retry_errors_in: float = 30.0,
+        floor: float | timedelta = 0.0,
+        ceiling: float | timedelta | None = None,
+        retry_errors_in: float | timedelta = 30.0,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         require_clock(clock)
@@ -75,6 +78,12 @@ class PassResults:
         self._reports: list[_Report] = []
         self._block_deadlines: list[_Report] = []
         self._errors: dict[Hashable, list[Exception]] = {}
+
+    def __repr__(self) -> str:
+        if not hasattr(self, "_errors"):  # a test double that skips `__init__`
+            return super().__repr__()
+        requeue, source = self._first()
+        return f"<{type(self).__name__} requeue={requeue!r} source={source!r} errors={len(self._errors)}>"
 
     def collect(
         self, source: Hashable, /, *, deadline: Deadline | None = None

@@ -34,6 +34,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence, Set
+from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, cast
 
@@ -208,7 +209,8 @@ class Permit:
 class EvictionThrottle:
     """Limits how often the evictions of a node are retried after a rejection.
 
-    The throttle never sleeps and does no I/O. Tasks and threads can share one instance.
+    The throttle never sleeps and does no I/O. Tasks and threads can share one instance. Each duration can be given in
+    seconds or as a timedelta.
 
     A key is any hashable value, usually the name of a node. Call `acquire` once per node and pass, not once per pod,
     because the first pod's rejection would otherwise lock out the other pods. With `(name, uid)` as the key, a node
@@ -241,10 +243,10 @@ class EvictionThrottle:
 
     def __init__(
         self,
-        interval: float = 30.0,
+        interval: float | timedelta = 30.0,
         *,
         factor: float = 1.0,
-        max_interval: float = 300.0,
+        max_interval: float | timedelta = 300.0,
         jitter: float = 0.0,
         clock: Callable[[], float] = time.monotonic,
         rng: Callable[[], float] = random.random,
@@ -270,6 +272,16 @@ class EvictionThrottle:
         self._marks = 0
         self._last = clock()
         self._skew = 0.0
+
+    def __repr__(self) -> str:
+        if not hasattr(self, "_entries"):  # a test double that skips `__init__`
+            return super().__repr__()
+        # This takes no lock, because a debugger may call it while the lock is held.
+        policy = self._policy
+        return (
+            f"<{type(self).__name__} interval={policy.interval:g} factor={policy.factor:g}"
+            f" max_interval={policy.max_interval:g} jitter={policy.jitter:g} keys={len(self._entries)}>"
+        )
 
     @property
     def interval(self) -> float:
@@ -320,7 +332,7 @@ class EvictionThrottle:
         with self._lock:
             return self._denied(key, self._entries.get(key), self._now())
 
-    def release(self, key: Hashable, /, *, min_gap: float = 1.0) -> None:
+    def release(self, key: Hashable, /, *, min_gap: float | timedelta = 1.0) -> None:
         """Shorten the key's delay, because the cause of its rejection is gone, for example after a PDB has changed.
 
         This affects neither an attempt in flight nor a delay that the API server requested by Retry-After or

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -334,3 +334,11 @@ def test_an_expired_deadline_does_not_hide_another_one(pass_seconds: float, expe
     clock.advance(pass_seconds)
     results.add("n1", hard.clamp(Requeue.after(30)), deadline=soft)
     assert results.requeue.delay == expected
+
+
+def test_repr_shows_the_earliest_requeue() -> None:
+    """When the results are printed, it should show the earliest requeue, its source and the number of failed parts."""
+    results = PassResults(retry_errors_in=timedelta(seconds=7), clock=Clock())
+    with results.collect("n1"):
+        raise OSError
+    assert repr(results) == "<PassResults requeue=Requeue(delay=7.0) source='n1' errors=1>"

@@ -10,6 +10,7 @@ import math
 import time
 import tracemalloc
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -1045,3 +1046,10 @@ def test_peek_and_acquire_agree_about_an_expired_rejection(throttle, clock, othe
     block(throttle, "n2", overload)
     clock.advance(120)
     assert throttle.peek("n1") == throttle.acquire("n1") == Denied("n1", "overload", 80, overload)
+
+
+def test_repr_shows_the_settings_and_the_number_of_keys() -> None:
+    """When a throttle is printed, it should show its settings in seconds and how many keys it remembers."""
+    throttle = EvictionThrottle(timedelta(seconds=5), max_interval=timedelta(minutes=1))
+    block(throttle, "n1")
+    assert repr(throttle) == "<EvictionThrottle interval=5 factor=1 max_interval=60 jitter=0 keys=1>"
