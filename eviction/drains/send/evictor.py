@@ -219,6 +219,9 @@ class Evictor:
         pod.retry_at = now + self._retry_delay(state, pod, refusal)
         if queue is not None:
             self._end_probe(queue, key, accepted=refusal is None)
+        elif pod.attempts.waits_for_budget and len(pod.budgets) == 1:
+            # A webhook had kept the pod out of its PDB's queue. It now rejoins that queue, which paces its requests.
+            pod.retry_at = min(pod.retry_at, now + MIN_GAP)
 
     async def _request(
         self, state: NodeState, key: BudgetKey | None, pod: PodState, queue: BudgetQueue | None, budget: Budget | None

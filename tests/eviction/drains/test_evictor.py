@@ -126,3 +126,15 @@ async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server:
     server.later(27, server.faults.add, EVICTION, faults.status_answer(429, "", "", causes=[cause], retry_after=10))
     await drain(api, "n0")
     assert times_of(server, EVICTION) == [0, 28, 30]
+
+
+async def test_pod_follows_its_pdb_again_once_a_webhook_relents(server: Simulation, api: Any) -> None:
+    """When a webhook denies an eviction and the PDB rejects the retry, it should evict as soon as the PDB allows it."""
+    server.pod(*server.nodes(1))
+    server.budget("web", 1)
+    server.evictions.deny("later")
+    server.later(5, server.budget, "web", 0)
+    server.later(10, server.evictions.allow)
+    server.later(35, server.budget, "web", 1)
+    await drain(api, "n0", retry_interval=30)
+    assert [time for time, _ in server.asked] == pytest.approx([0, 30, 35], abs=1)
