@@ -39,6 +39,8 @@ _EARLY: Final = 1e-3
 _TURN_SECONDS: Final = 5.0
 """How long a due probe is reserved for the pod that was tried least recently, before any other pod may be probed."""
 _REMEMBER_SECONDS: Final = 3600.0
+_MAX_DESELECTED: Final = 256
+"""How many namespaces keep their mark. A mark only spares a delay to evictions that were in flight when it was set."""
 
 
 @define
@@ -201,10 +203,10 @@ class BudgetIndex:
             if before is not None and not before.headroom:
                 learned.probed_at = before.probed_at
             if before is not None and before.selector != learned.selector:
-                self._deselected_marks[learned.namespace] = learned.mark
+                self._mark_deselected(learned.namespace, learned.mark)
             lost_pod = before is not None and learned.needs_all and learned.healthy < before.healthy
             self._budgets.setdefault(learned.namespace, {})[learned.name] = learned
-            self._quarantined.get(learned.namespace, {}).pop(learned.name, None)
+            _discard(self._quarantined, learned.namespace, learned.name)
             released = list(self._freed_by(learned))
             # The PDB lost a healthy pod, which may be a waiting pod that has finished. Only the caller's next pass can
             # see that, so wake these keys without releasing them in the throttle.
@@ -220,9 +222,9 @@ class BudgetIndex:
         """
         namespace, name = _budget_key(budget)
         with self._lock:
-            self._deselected_marks[namespace] = self._throttle.mark()
-            self._budgets.get(namespace, {}).pop(name, None)
-            self._quarantined.get(namespace, {}).pop(name, None)
+            self._mark_deselected(namespace, self._throttle.mark())
+            _discard(self._budgets, namespace, name)
+            _discard(self._quarantined, namespace, name)
             free = [
                 key
                 for key, waiter in self._waiters.get((namespace, name), {}).items()
@@ -243,7 +245,7 @@ class BudgetIndex:
         """
         namespace, name = _budget_key(entry)
         with self._lock:
-            self._budgets.get(namespace, {}).pop(name, None)
+            _discard(self._budgets, namespace, name)
             self._quarantined.setdefault(namespace, {})[name] = None
 
     # ------------------------------------------------------------------ used during a drain
@@ -425,6 +427,12 @@ class BudgetIndex:
         while self._refused_at[oldest := next(iter(self._refused_at))] < now - _REMEMBER_SECONDS:
             del self._refused_at[oldest]
 
+    def _mark_deselected(self, namespace: str, mark: int) -> None:
+        self._deselected_marks.pop(namespace, None)  # The oldest mark comes first.
+        self._deselected_marks[namespace] = mark
+        if len(self._deselected_marks) > _MAX_DESELECTED:
+            del self._deselected_marks[next(iter(self._deselected_marks))]
+
     def _has_quarantined(self, namespace: str) -> bool:
         """Return whether the namespace has an invalid PDB, after forgetting those that were deleted.
 
@@ -433,8 +441,8 @@ class BudgetIndex:
         listers = self._quarantined.get(namespace, {})
         for name, lister in list(listers.items()):
             if lister is not None and _is_deleted(lister, f"{namespace}/{name}"):
-                del listers[name]
-                self._deselected_marks[namespace] = self._throttle.mark()
+                _discard(self._quarantined, namespace, name)
+                self._mark_deselected(namespace, self._throttle.mark())
         return bool(listers)
 
     def _selecting(self, pod: PodRef) -> list[_Budget]:
@@ -514,6 +522,14 @@ class BudgetIndex:
             if self._metrics is not None:
                 self._metrics.released(key)
             self._wake(key)
+
+
+def _discard(table: dict[str, dict[str, Any]], namespace: str, name: str) -> None:
+    """Remove a PDB from a table, and its namespace too if that is now empty."""
+    names = table.get(namespace, {})
+    names.pop(name, None)
+    if not names:
+        table.pop(namespace, None)
 
 
 def _is_deleted(lister: Any, key: str) -> bool:

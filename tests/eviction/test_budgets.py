@@ -745,3 +745,16 @@ def test_pod_informer_is_rejected_where_a_pdb_informer_is_required(world: IndexH
     """When `BudgetIndex.follow` is given a pod informer instead of a PDB informer, it should raise a ValueError."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))
+
+
+def test_deleted_namespaces_do_not_accumulate(world) -> None:
+    """When namespaces with a PDB keep coming and going, it should keep the size of its tables bounded."""
+    sizes = []
+    for number in range(600):
+        made = fake_budget("web", WEB, allowed=0, namespace=f"preview-{number}")
+        world.index.set(made)
+        if number % 2:
+            world.index.quarantined(None, made)
+        world.index.drop(made)
+        sizes.append(sum(len(table) for table in vars(world.index).values() if isinstance(table, dict)))
+    assert sizes[-1] == sizes[300]
