@@ -37,6 +37,7 @@ temporary.
 
 _SETTLING: Final = frozenset({RefusalKind.BUDGET_NOT_OBSERVED, RefusalKind.NAMESPACE_TERMINATING})
 _UNAUTHORIZED: Final = 401
+_TOO_MANY_REQUESTS: Final = 429
 
 
 def needs_human(refusal: Refusal) -> bool:
@@ -51,6 +52,13 @@ def requested_wait(refusal: Refusal) -> float | None:
     """Return the server's Retry-After in seconds, capped at `MAX_RETRY_AFTER`, or None if it is absent or not positive."""
     wait = refusal.retry_after
     return min(wait, MAX_RETRY_AFTER) if wait is not None and wait > 0 else None
+
+
+def asks_to_stop(refusal: Refusal) -> bool:
+    """Return whether an overloaded server asks for no more requests. A 503 without Retry-After only reports a failure."""
+    if refusal.kind is not RefusalKind.OVERLOADED:
+        return False
+    return refusal.status == _TOO_MANY_REQUESTS or requested_wait(refusal) is not None
 
 
 def is_transient(refusal: Refusal) -> bool:
@@ -131,9 +139,16 @@ class BackoffPolicy:
 
 @define
 class OverloadPause:
-    """A pause for all keys while the API server is overloaded, because every key's requests go to that same server."""
+    """A pause for all keys while the API server is overloaded, because every key's requests go to that same server.
+
+    Attributes:
+        until: No attempt begins before this time.
+        stop_until: Before this time, even an attempt that has begun starts no further request.
+        refusal: The rejection that caused the pause.
+    """
 
     until: float = 0.0
+    stop_until: float = 0.0
     refusal: Refusal | None = None
     _extended_at: float = float("-inf")
     _streak: int = 0
@@ -150,6 +165,8 @@ class OverloadPause:
         if wait is None:
             wait = min(2.0 ** min(self._streak - 1, 60), MAX_OVERLOAD_SECONDS)
         self.until = max(self.until, now + wait)
+        if asks_to_stop(refusal):
+            self.stop_until = max(self.stop_until, now + wait)
 
     def answered(self, *, started: float) -> None:
         """Reset the overload backoff to one second, because an attempt that began at `started` got a normal response.

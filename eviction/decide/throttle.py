@@ -205,6 +205,14 @@ class Permit:
             self._has_succeeded = True
             self._throttle._succeeded(self._entry, self._started, is_final=not self._is_in_block)  # noqa: SLF001
 
+    def _pause_all(self, overload: Refusal) -> None:
+        """Start the pause for an overload at once. Unlike `refused`, this leaves the key in flight."""
+        self._throttle._overloaded(overload, self._started)  # noqa: SLF001
+
+    def _stopped_for(self) -> float:
+        """Return for how many more seconds the API server wants no request, whichever key it told so."""
+        return self._throttle._stop_seconds()  # noqa: SLF001
+
 
 class EvictionThrottle:
     """Limits how often the evictions of a node are retried after a rejection.
@@ -451,6 +459,16 @@ class EvictionThrottle:
             if now + wait > entry.due:
                 entry.due, entry.state = now + wait, state
             entry.refusal = refusal
+
+    def _overloaded(self, refusal: Refusal, started: float) -> None:
+        if self._policy.interval:
+            with self._lock:
+                self._pause.extend(refusal, now=self._now(), started=started)
+
+    def _stop_seconds(self) -> float:
+        with self._lock:
+            left = self._pause.stop_until - self._now()
+        return left if left > _TICK else 0.0
 
     def _left(self, entry: _Entry, *, failed: bool) -> None:
         with self._lock:

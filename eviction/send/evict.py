@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from attrs import evolve, frozen
 
 from eviction.decide.arguments import require_member, require_pods
-from eviction.decide.backoff import needs_human
+from eviction.decide.backoff import asks_to_stop, needs_human
 from eviction.decide.budget_gate import BudgetGate
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
@@ -20,7 +20,7 @@ from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal, unre
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
-from eviction.send.history import forget_history, history_of
+from eviction.send.history import NodeHistory, forget_history, history_of
 
 if TYPE_CHECKING:
     from eviction.decide.budget_index import BudgetIndex
@@ -181,6 +181,9 @@ async def evict_node(
     This neither cordons the node nor waits for pods to terminate. After the deadline no request is sent, and
     requests that are in flight when it expires are cancelled. The caller decides what happens to the node then.
 
+    If an overloaded API server responds with a 429 or a Retry-After, no further request is started for any node of the
+    throttle until that pause is over. The remaining pods are reported with the kind `RefusalKind.OVERLOADED`.
+
     A rejection that needs a person, such as a missing RBAC permission, is logged as a warning on the logger
     `eviction.drain`, once for each node until its cause changes. A PodDisruptionBudget's block is not logged.
 
@@ -233,9 +236,9 @@ async def evict_node(
             metrics.throttled(permit.reason)
         return NodeResult(node, deadline.clamp(permit.requeue), (), permit)
     history = history_of(throttle, node)
-    attempt = _Attempt(client, deadline, concurrency, metrics, grace_period)
+    attempt = _Attempt(client, deadline, concurrency, metrics, grace_period, permit, history)
     with permit:
-        results = await attempt.try_allowed(refs, gate)
+        results = await attempt.try_allowed(history.take_turns(refs), gate)
         result = NodeResult(node, Requeue.DONE, tuple(results[pod] for pod in refs), None)
         _answer(permit, result)
     gate.finish(result.blocked)
@@ -257,6 +260,8 @@ class _Attempt:
     concurrency: int
     metrics: EvictionMetrics | None
     grace_period: int | None
+    permit: Permit
+    history: NodeHistory
 
     async def try_each(self, pods: list[PodRef]) -> dict[PodRef, EvictResult]:
         """Send one eviction for each pod. Cancel the requests that are still unfinished when the deadline expires."""
@@ -268,8 +273,14 @@ class _Attempt:
 
         async def one(pod: PodRef) -> None:
             async with slots:
+                if overload := self._current_overload():
+                    results[pod] = EvictResult(pod, Outcome.REFUSED, overload)
+                    self.history.postpone(pod)
+                    return
                 began = clock()
                 result = results[pod] = await evict(self.client, pod, grace_period=self.grace_period)
+                if result.refusal is not None and asks_to_stop(result.refusal):
+                    self._report_overload(result.refusal)
                 if self.metrics is not None:
                     kind = result.outcome if result.refusal is None else result.refusal.kind
                     self.metrics.attempted(kind, clock() - began)
@@ -299,6 +310,17 @@ class _Attempt:
             }
             batch = gate.next_batch(responses, is_out_of_time=self.deadline.expired)
         return results | {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in gate.skipped.items()}
+
+    def _report_overload(self, refusal: Refusal) -> None:
+        if type(self.permit) is Permit:  # A test double has only the public members.
+            self.permit._pause_all(evolve(refusal, message=describe_refusal(refusal)))  # noqa: SLF001 - not for users
+
+    def _current_overload(self) -> Refusal | None:
+        """Return the rejection to report in place of a request, if the API server has asked for a pause."""
+        seconds = self.permit._stopped_for() if type(self.permit) is Permit else 0  # noqa: SLF001 - not for users
+        if not seconds:
+            return None
+        return Refusal(RefusalKind.OVERLOADED, "the API server is overloaded; not asked", retry_after=seconds)
 
 
 def _answer(permit: Permit, result: NodeResult) -> None:

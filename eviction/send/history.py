@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from attrs import define
+from attrs import define, field
 
 from eviction.decide.backoff import NEEDS_HUMAN
 from eviction.decide.pods import PodRef
@@ -30,6 +30,20 @@ class NodeHistory:
     """What earlier attempts have left behind for one node."""
 
     _logged_causes: frozenset[str] = frozenset()
+    _postponed: list[PodRef] = field(factory=list)
+
+    def postpone(self, pod: PodRef) -> None:
+        """Record that the pod got no request because the API server was overloaded."""
+        self._postponed.append(pod)
+
+    def take_turns(self, pods: list[PodRef]) -> list[PodRef]:
+        """Return the pods in the order for a new attempt, beginning with those that the last attempt postponed.
+
+        Otherwise, recurring overloads could end every attempt before it gets past the same few blocked pods.
+        """
+        turns = {pod: turn for turn, pod in enumerate(self._postponed)}
+        self._postponed.clear()
+        return sorted(pods, key=lambda pod: turns.get(pod, len(turns)))
 
     def refusals_to_log(self, blocked: Mapping[PodRef, Refusal]) -> Mapping[PodRef, Refusal]:
         """Record an attempt, and return its rejections that need a person, unless all their causes have been logged."""

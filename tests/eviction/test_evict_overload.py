@@ -1,0 +1,56 @@
+"""`evict_node` while the API server is overloaded."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from eviction import EvictionThrottle, RefusalKind, evict_node
+
+from .evicting import EVICTED, OVERLOAD, FakeApi, Response, pod
+
+PODS = [pod(f"web-{number:02}") for number in range(100)]
+
+
+def responding(response: Response) -> FakeApi:
+    return FakeApi({one.name: partial(asyncio.sleep, 0.1, response) for one in PODS})
+
+
+@pytest.mark.parametrize(
+    ("interval", "code", "headers", "sent", "delay"),
+    [
+        (30, 429, {"Retry-After": "10"}, 5, 10),
+        (30, 503, {"Retry-After": "10"}, 5, 10),
+        (30, 429, {}, 5, 1),
+        (30, 503, {}, 100, 1),
+        (0, 429, {"Retry-After": "10"}, 100, 1),
+    ],
+)
+async def test_no_request_starts_after_the_server_asks_for_a_pause(clock, interval, code, headers, sent, delay) -> None:
+    """When the server asks for a pause and the throttle is on, it should finish only the requests in flight."""
+    api = responding(Response(code, b"try again later", headers))
+    result = await evict_node(api, "n1", PODS, throttle=EvictionThrottle(interval, clock=clock))
+    assert (len(api.evictions), result.requeue.delay) == (sent, delay)
+    assert [refusal.kind for refusal in result.blocked.values()] == [RefusalKind.OVERLOADED] * 100
+
+
+async def test_overload_stops_a_concurrent_attempt_on_another_node(throttle) -> None:
+    """When one node's eviction meets an overload, it should stop other nodes before its own attempt has ended."""
+    api = responding(EVICTED)
+    api.answers |= {"a": partial(asyncio.sleep, 0.15, OVERLOAD), "slow": partial(asyncio.sleep, 5, EVICTED)}
+    first = asyncio.create_task(evict_node(api, "n1", [pod("a"), pod("slow")], throttle=throttle))
+    second = await evict_node(api, "n2", PODS, throttle=throttle)
+    assert len(second.blocked) == 90
+    assert throttle.peek("n1").reason == "in flight"
+    await first
+
+
+async def test_pods_take_turns_during_recurring_overloads(throttle, clock) -> None:
+    """When an overload cuts every attempt short, it should still try each pod in turn."""
+    api = responding(OVERLOAD)
+    for _ in range(4):
+        await evict_node(api, "n1", PODS[:20], throttle=throttle)
+        clock.advance(1)
+    assert [api.count(one.name) for one in PODS[:20]] == [1] * 20
