@@ -3,18 +3,20 @@
 1. Before the throttle is asked, tell the index which pods the node has now (`observe`).
 2. With a permit, choose the pods to evict, and skip those that a PodDisruptionBudget (PDB) would block (`first_batch`).
 3. Correct the index from the responses, which may let some of the skipped pods through (`next_batch`).
-4. Once the throttle knows the result, register the node with the PDBs that still block it (`finish`).
+4. Choose the rejections that determine the node's delay (`delaying`).
+5. Once the throttle knows the result, register the node with the PDBs that still block it (`finish`).
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Hashable, Mapping
 
 from attrs import define, field
 
 from eviction.decide.budget_index import BudgetIndex
 from eviction.decide.pods import PodRef
-from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind
 from eviction.decide.throttle import EvictionThrottle
 
 
@@ -62,7 +64,7 @@ class BudgetGate:
         """Learn from the last batch, and return the skipped pods that are now worth a request.
 
         Args:
-            responses: The rejection of each pod, or None if it was evicted. Pods that needed no eviction are left out.
+            responses: The rejection of each pod, or None if it was evicted. Pods that no longer exist are left out.
             is_out_of_time: Whether the deadline has expired, so that no further request may be sent.
         """
         if self._index is None:
@@ -70,11 +72,21 @@ class BudgetGate:
         for pod, refusal in responses.items():
             self._index.learn_answer(pod, refusal, since=self._mark)
         if is_out_of_time or all(_holds_back(responses.get(pod)) for pod in self._batch):
+            self._blame_overload(self._index, responses)
             return []
         # Predict again for the skipped pods. A successful eviction may show that a PDB allows more than its cached
         # status says, and a pod that was already deleted or that admission control denied used up no disruption.
         self.skipped = self._index.predict_refusals(self.skipped, since=self._started_at)
         return self._take_batch(self._untried)
+
+    def delaying(self, blocked: Mapping[PodRef, Refusal]) -> list[Refusal]:
+        """Return the rejections to report to the throttle, which applies the longest of their delays."""
+        refusals = list(blocked.values())
+        if self._index is None or not any(refusal.kind in UNANSWERED for refusal in refusals):
+            return refusals
+        # A failed request is retried after its own short backoff. A blocking PDB need not extend that to an interval,
+        # because the index keeps its pods out of the retry.
+        return [one for one in refusals if one.kind is not RefusalKind.BUDGET or one.retry_after]
 
     def finish(self, blocked: Mapping[PodRef, Refusal]) -> None:
         """Register the node to be woken by the PDBs that block it. The throttle must already be delaying the node."""
@@ -87,6 +99,13 @@ class BudgetGate:
         # If every rejection was only predicted, retry at the next probe instead of waiting for a full interval.
         if recheck_in is not None and len(self.skipped) == len(blocked):
             self._throttle.release(self._node, min_gap=recheck_in)
+
+    def _blame_overload(self, index: BudgetIndex, responses: Mapping[PodRef, Refusal | None]) -> None:
+        """Report an overload, if there was one, for the skipped pods whose PDBs still allow a disruption."""
+        overloads = [one for one in responses.values() if one is not None and one.kind is RefusalKind.OVERLOADED]
+        if overloads:
+            allowed = [pod for pod in self.skipped if not index.predict_refusals([pod], since=-math.inf)]
+            self.skipped = self.skipped | dict.fromkeys(allowed, overloads[0])
 
     def _take_batch(self, pods: list[PodRef]) -> list[PodRef]:
         self._batch = [pod for pod in pods if pod not in self.skipped]

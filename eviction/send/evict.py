@@ -240,7 +240,7 @@ async def evict_node(
     with permit:
         results = await attempt.try_allowed(history.take_turns(refs), gate)
         result = NodeResult(node, Requeue.DONE, tuple(results[pod] for pod in refs), None)
-        _answer(permit, result)
+        _answer(permit, gate.delaying(result.blocked), result.message)
     gate.finish(result.blocked)
     if not result.blocked:
         forget_history(throttle, node)
@@ -267,7 +267,7 @@ class _Attempt:
         """Send one eviction for each pod. Cancel the requests that are still unfinished when the deadline expires."""
         import asyncio  # noqa: PLC0415 - keeps `import eviction` cheap
 
-        results = {pod: EvictResult(pod, Outcome.TERMINATING) for pod in pods if pod.terminating}
+        results: dict[PodRef, EvictResult] = {}
         slots = asyncio.Semaphore(self.concurrency)
         clock = asyncio.get_running_loop().time
 
@@ -288,8 +288,7 @@ class _Attempt:
         try:
             async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
                 for pod in pods:
-                    if not pod.terminating:
-                        group.create_task(one(pod))
+                    group.create_task(one(pod))
         except TimeoutError:
             if not limit.expired():
                 raise
@@ -300,14 +299,12 @@ class _Attempt:
 
     async def try_allowed(self, pods: list[PodRef], gate: BudgetGate) -> dict[PodRef, EvictResult]:
         """Evict the pods that the gate lets through, and return the results for all pods."""
-        results: dict[PodRef, EvictResult] = {}
-        batch = gate.first_batch(pods)
+        results = {pod: EvictResult(pod, Outcome.TERMINATING) for pod in pods if pod.terminating}
+        batch = gate.first_batch([pod for pod in pods if not pod.terminating])
         while batch:
             tried = await self.try_each(batch)
             results |= tried
-            responses = {
-                pod: one.refusal for pod, one in tried.items() if one.outcome in (Outcome.EVICTED, Outcome.REFUSED)
-            }
+            responses = {pod: one.refusal for pod, one in tried.items() if one.outcome is not Outcome.GONE}
             batch = gate.next_batch(responses, is_out_of_time=self.deadline.expired)
         return results | {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in gate.skipped.items()}
 
@@ -323,12 +320,11 @@ class _Attempt:
         return Refusal(RefusalKind.OVERLOADED, "the API server is overloaded; not asked", retry_after=seconds)
 
 
-def _answer(permit: Permit, result: NodeResult) -> None:
-    blocked = result.blocked
-    if not blocked:
+def _answer(permit: Permit, refusals: list[Refusal], message: str) -> None:
+    if not refusals:
         permit.succeeded()
         return
-    for refusal in blocked.values():
+    for refusal in refusals:
         if refusal.kind is RefusalKind.OVERLOADED:
             # The first report of an overload becomes the message of the other nodes, which it pauses.
             permit.refused(evolve(refusal, message=describe_refusal(refusal)))
@@ -338,10 +334,10 @@ def _answer(permit: Permit, result: NodeResult) -> None:
     # for the whole node, so that `NodeResult.message` stays the same until the next attempt.
     rank = list(RefusalKind)
     main = min(
-        blocked.values(),
+        refusals,
         key=lambda refusal: (needs_human(refusal), rank.index(refusal.kind), str(refusal.budget)),
     )
-    permit.refused(evolve(main, message=result.message))
+    permit.refused(evolve(main, message=message))
 
 
 # ---------------------------------------------------------------- the text of a status condition

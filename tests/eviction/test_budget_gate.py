@@ -1,0 +1,50 @@
+"""How `evict_node` uses a `BudgetIndex` if pods terminate or disappear, or if requests fail."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from eviction import NodeResult, PodRef, evict_node
+
+from .evicting import OVERLOAD, FakeApi, status
+from .test_budgets import IndexHarness, budget, pod
+
+
+@pytest.fixture
+def world() -> IndexHarness:
+    """Return an index whose PDB "web" has allowed no disruption for two seconds."""
+    world = IndexHarness()
+    world.index.set(budget())
+    world.clock.advance(2)
+    return world
+
+
+async def attempt(world: IndexHarness, api: FakeApi, node: str, *pods: PodRef, **options: Any) -> NodeResult:
+    return await evict_node(api, node, pods, throttle=world.throttle, budgets=world.index, **options)
+
+
+async def test_terminating_pod_causes_no_probe(world) -> None:
+    """When a node has only a terminating pod and a pod that its PDB blocks, it should send no eviction."""
+    api = FakeApi()
+    result = await attempt(world, api, "n1", pod("web-0"), pod("web-1", terminating=True))
+    assert (api.evictions, [one.outcome for one in result.results]) == ([], ["refused", "terminating"])
+
+
+@pytest.mark.parametrize(
+    ("response", "kinds"),
+    [
+        (OVERLOAD, ["budget", "overloaded", "overloaded"]),
+        (status(503), ["budget", "overloaded", "overloaded"]),
+        (status(500), ["budget", "transient", "budget"]),
+    ],
+)
+async def test_skipped_pods_do_not_delay_the_retry_of_a_failed_request(world, response, kinds) -> None:
+    """When the only eviction that the PDBs allow fails, it should retry after that failure's own delay."""
+    world.index.set(budget(allowed=1))
+    world.index.set(budget("db", {"matchLabels": {"app": "db"}}))
+    api = FakeApi({"web-0": response})
+    result = await attempt(world, api, "n1", pod("db-0", {"app": "db"}), pod("web-0"), pod("web-1"))
+    assert [refusal.kind for refusal in result.blocked.values()] == kinds
+    assert (len(api.evictions), result.requeue.delay) == (1, 1)
