@@ -4,7 +4,8 @@
 2. With a permit, choose the pods to evict, and skip those that a PodDisruptionBudget (PDB) would block (`first_batch`).
 3. Correct the index from the responses, which may let some of the skipped pods through (`next_batch`).
 4. Choose the rejections that determine the node's delay (`delaying`).
-5. Once the throttle knows the result, register the node with the PDBs that still block it (`finish`).
+5. Once the throttle knows the result, register the node with the PDBs that still block it (`finish`), and give
+   any disruption that it did not need to the next node (`pass_on`).
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ class BudgetGate:
             return
         if all(pod.terminating for pod in pods):
             self._index.forget(self._node)
+            self.pass_on({})
         else:
             self._index.release_finished(self._node, pods)
 
@@ -92,6 +94,7 @@ class BudgetGate:
         """Register the node to be woken by the PDBs that block it. The throttle must already be delaying the node."""
         if self._index is None:
             return
+        self.pass_on(blocked)
         for pod, refusal in blocked.items():
             if refusal.kind in BUDGET_KINDS:
                 self._index.waiting(self._node, pod, since=self._mark)
@@ -99,6 +102,12 @@ class BudgetGate:
         # If every rejection was only predicted, retry at the next probe instead of waiting for a full interval.
         if recheck_in is not None and len(self.skipped) == len(blocked):
             self._throttle.release(self._node, min_gap=recheck_in)
+
+    def pass_on(self, blocked: Mapping[PodRef, Refusal]) -> None:
+        """Give the disruptions that were reserved for the node to the next nodes, unless these pods still need them."""
+        if isinstance(self._index, BudgetIndex):  # A test double has only the public members.
+            remaining = [pod for pod, refusal in blocked.items() if _holds_back(refusal)]
+            self._index._pass_on(self._node, remaining)  # noqa: SLF001 - not for users
 
     def _blame_overload(self, index: BudgetIndex, responses: Mapping[PodRef, Refusal | None]) -> None:
         """Report an overload, if there was one, for the skipped pods whose PDBs still allow a disruption."""

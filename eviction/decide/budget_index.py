@@ -6,6 +6,7 @@
 3. `learn_answer` corrects the cached status from the API server's response to each eviction.
 4. `waiting` registers a rejected node with the PDBs that select its pod. When such a PDB allows a disruption again,
    `set` releases the node in the throttle and calls `wake`.
+5. That disruption is then reserved for the node. If the node does not use it, `_pass_on` releases the next node.
 """
 
 from __future__ import annotations
@@ -52,14 +53,12 @@ class _Budget(Budget):
         probed_at: When the API server last responded to an eviction under this PDB, or when the PDB was first seen
             to allow no disruption.
         mark: The value of `throttle.mark()` when the informer reported this state.
-        released: How many keys have been released since the informer reported this state.
         selector: The PDB's `spec.selector` as the informer reported it, for comparison with the next state.
     """
 
     confirmed_at: float = 0.0
     probed_at: float = 0.0
     mark: int = 0
-    released: int = 0
     selector: object = None
 
 
@@ -136,6 +135,8 @@ class BudgetIndex:
         self._quarantined: dict[str, dict[str, Any]] = {}
         self._waiters: dict[BudgetKey, dict[Hashable, _Waiter]] = {}
         self._budget_keys: dict[Hashable, dict[BudgetKey, None]] = {}
+        # The keys that each PDB's current state has released. One of its disruptions is reserved for each of them.
+        self._reserved: dict[BudgetKey, list[Hashable]] = {}
         self._refused_at: dict[str, float] = {}  # The time of each pod's last rejection, by uid, oldest first.
         # For each namespace, the value of `throttle.mark()` when one of its PDBs was last deleted or changed its
         # selector. Such a PDB may have rejected an eviction although it no longer selects the pod.
@@ -207,6 +208,7 @@ class BudgetIndex:
             lost_pod = before is not None and learned.needs_all and learned.healthy < before.healthy
             self._budgets.setdefault(learned.namespace, {})[learned.name] = learned
             _discard(self._quarantined, learned.namespace, learned.name)
+            self._reserved.pop((learned.namespace, learned.name), None)
             released = list(self._freed_by(learned))
             # The PDB lost a healthy pod, which may be a waiting pod that has finished. Only the caller's next pass can
             # see that, so wake these keys without releasing them in the throttle.
@@ -223,7 +225,7 @@ class BudgetIndex:
         namespace, name = _budget_key(budget)
         with self._lock:
             self._mark_deselected(namespace, self._throttle.mark())
-            _discard(self._budgets, namespace, name)
+            self._remove_budget(namespace, name)
             _discard(self._quarantined, namespace, name)
             free = [
                 key
@@ -245,7 +247,7 @@ class BudgetIndex:
         """
         namespace, name = _budget_key(entry)
         with self._lock:
-            _discard(self._budgets, namespace, name)
+            self._remove_budget(namespace, name)
             self._quarantined.setdefault(namespace, {})[name] = None
 
     # ------------------------------------------------------------------ used during a drain
@@ -301,7 +303,7 @@ class BudgetIndex:
                 waiters = self._waiters.setdefault(budget_key, {})
                 waiters.setdefault(key, _Waiter(self._order, armed)).pods[ref] = None
                 self._budget_keys.setdefault(key, {})[budget_key] = None
-            changed = since is not None and self._freed_since(ref, selecting, since)
+            changed = since is not None and self._freed_since(key, ref, selecting, since)
             if changed:
                 self._forget(key)
         if changed:
@@ -427,6 +429,10 @@ class BudgetIndex:
         while self._refused_at[oldest := next(iter(self._refused_at))] < now - _REMEMBER_SECONDS:
             del self._refused_at[oldest]
 
+    def _remove_budget(self, namespace: str, name: str) -> None:
+        _discard(self._budgets, namespace, name)
+        self._reserved.pop((namespace, name), None)
+
     def _mark_deselected(self, namespace: str, mark: int) -> None:
         self._deselected_marks.pop(namespace, None)  # The oldest mark comes first.
         self._deselected_marks[namespace] = mark
@@ -476,25 +482,28 @@ class BudgetIndex:
         for waiter, key, registered in sorted(waiting, key=lambda entry: entry[0].order):
             if waiter.armed and self._throttle.peek(key) is None:
                 self._forget(key)  # The throttle no longer delays this key, so there is nothing to release.
-            elif any(self._frees(budget, pod, registered=registered) for pod in waiter.pods):
+            elif any(self._frees(budget, key, pod, registered=registered) for pod in waiter.pods):
                 self._forget(key)
                 yield key
 
-    def _frees(self, budget: _Budget, pod: PodRef, *, registered: bool) -> bool:
+    def _frees(self, budget: _Budget, key: Hashable, pod: PodRef, *, registered: bool) -> bool:
         selects = budget.selects(pod)
         # The PDB no longer selects the pod. That frees the pod only if it was waiting for this very PDB.
         if selects is False:
             return registered and self._is_allowed(pod)
         if selects and budget.spares(pod):  # The eviction of this unready pod uses up no disruption.
             return self._is_allowed(pod)
-        if budget.released >= (budget.headroom or 0) or (selects and not self._is_allowed(pod)):
+        budget_key = (budget.namespace, budget.name)
+        if len(self._reserved.get(budget_key, ())) >= (budget.headroom or 0):
             return False
-        budget.released += 1
+        if selects and not self._is_allowed(pod):
+            return False
+        self._reserved.setdefault(budget_key, []).append(key)
         return True
 
-    def _freed_since(self, pod: PodRef, selecting: list[_Budget], since: int) -> bool:
+    def _freed_since(self, key: Hashable, pod: PodRef, selecting: list[_Budget], since: int) -> bool:
         """Return whether a change that arrived while the pod's eviction was in flight now allows that eviction."""
-        if any(budget.mark > since and self._frees(budget, pod, registered=True) for budget in selecting):
+        if any(budget.mark > since and self._frees(budget, key, pod, registered=True) for budget in selecting):
             return True
         if self._deselected_marks.get(pod.namespace, since) <= since:
             return False
@@ -515,6 +524,19 @@ class BudgetIndex:
                 del self._waiters[budget_key]
 
     # ------------------------------------------------------------------ called without the lock
+
+    def _pass_on(self, key: Hashable, remaining: list[PodRef]) -> None:
+        """End the key's reservations, except those that its remaining pods need, and release the next waiting keys."""
+        freed: list[Hashable] = []
+        with self._lock:
+            for namespace, name in [budget_key for budget_key, keys in self._reserved.items() if key in keys]:
+                budget = self._budgets[namespace][name]
+                if any(pod.namespace == namespace and budget.selects(pod) is not False for pod in remaining):
+                    continue
+                if others := [other for other in self._reserved.pop((namespace, name)) if other != key]:
+                    self._reserved[namespace, name] = others
+                freed += self._freed_by(budget)
+        self._release(freed)
 
     def _release(self, keys: Iterable[Hashable]) -> None:
         for key in keys:

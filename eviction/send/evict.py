@@ -219,10 +219,11 @@ async def evict_node(
     client = request.client_of(api_client)
     deadline = Deadline() if deadline is None else deadline
     refs = sorted({PodRef.of(pod) for pod in pods}, key=lambda pod: (pod.namespace, pod.name, pod.uid))
+    gate = BudgetGate(budgets, throttle, node)
     if deadline.expired:
+        gate.pass_on({})
         return NodeResult(node, deadline.clamp(Requeue.NOW), (), throttle.peek(node))
     require_member("budgets", budgets, ("forget", "release_finished"), "a BudgetIndex", optional=True)
-    gate = BudgetGate(budgets, throttle, node)
     gate.observe(refs)
     if all(pod.terminating for pod in refs):
         throttle.forget(node)

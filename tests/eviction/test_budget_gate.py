@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from eviction import NodeResult, PodRef, evict_node
+from eviction import Deadline, NodeResult, PodRef, evict_node
 
-from .evicting import OVERLOAD, FakeApi, status
-from .test_budgets import IndexHarness, budget, pod
+from .evicting import EVICTED, GONE, OVERLOAD, FakeApi, status
+from .test_budgets import WEBHOOK_DENIAL, IndexHarness, budget, pod
 
 
 @pytest.fixture
@@ -48,3 +48,29 @@ async def test_skipped_pods_do_not_delay_the_retry_of_a_failed_request(world, re
     result = await attempt(world, api, "n1", pod("db-0", {"app": "db"}), pod("web-0"), pod("web-1"))
     assert [refusal.kind for refusal in result.blocked.values()] == kinds
     assert (len(api.evictions), result.requeue.delay) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("pods", "response", "deadline", "woken"),
+    [
+        pytest.param([], EVICTED, None, ["n2"], id="no pod is left"),
+        pytest.param([pod("free", {})], EVICTED, None, ["n2"], id="another pod is left"),
+        pytest.param([pod("n1")], GONE, None, ["n2"], id="404"),
+        pytest.param([pod("n1")], WEBHOOK_DENIAL, None, ["n2"], id="webhook"),
+        pytest.param([pod("n1")], EVICTED, Deadline(0), ["n2"], id="timed out"),
+        pytest.param([pod("n1")], EVICTED, None, [], id="used"),
+        pytest.param([pod("n1")], status(500), None, [], id="still needed"),
+    ],
+)
+async def test_unused_disruption_goes_to_the_next_node(world, pods, response, deadline, woken) -> None:
+    """When the node that a PDB released has no use for the disruption, it should release exactly one other node."""
+    api = FakeApi({"n1": response})
+    for node in ("n1", "n2", "n3"):
+        await attempt(world, api, node, pod(node))
+    world.clock.advance(3)
+    world.index.set(budget(allowed=1))
+    assert world.take_woken() == ["n1"]
+    for _ in range(2):
+        await attempt(world, api, "n1", *pods, deadline=deadline)
+    assert world.take_woken() == woken
+    assert [node for node in ("n2", "n3") if world.throttle.peek(node) is None] == woken
