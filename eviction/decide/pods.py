@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, Protocol, Self, TypeAlias
 
 from attrs import field, frozen
 
 from eviction.decide.arguments import require_pods
+
+_log = logging.getLogger("eviction.drain")
 
 FINISHED: Final = frozenset({"Succeeded", "Failed"})
 SHOWN_PODS: Final = 5
@@ -130,8 +134,9 @@ def pods_to_evict(
     for the whole node unless an argument allows that loss.
 
     Args:
-        pods: The complete pod objects of the node, as an informer's objects, a client's `V1Pod`s or dicts. An emptyDir
-            volume goes unnoticed in an object that has no `spec`, so with pykube-ng, pass `pod.obj`.
+        pods: The complete pod objects of the node, as an informer's objects, a client's `V1Pod`s or dicts. With
+            pykube-ng, pass `pod.obj`. For its `Pod`, an emptyDir volume causes a warning in the log instead of an
+            error, and in any other object that has no `spec`, the volume goes unnoticed.
         force: Also select unmanaged pods, which no controller will recreate.
         delete_emptydir_data: Also select pods with an emptyDir volume, whose data will be lost.
 
@@ -154,6 +159,8 @@ def pods_to_evict(
             continue
         for what, flag in losses(pod, force=force, delete_emptydir_data=delete_emptydir_data):
             lost.setdefault(f"{what} ({flag}=True evicts them)", []).append(ref.key)
+        if not delete_emptydir_data and _hides_emptydir(pod):
+            _warn_once_of_emptydir(ref.key, ref.uid)
         chosen.append(ref)
     if lost:
         raise ValueError("; ".join(f"refuse to evict pods {why}: {', '.join(sorted(lost[why]))}" for why in lost))
@@ -201,6 +208,26 @@ def _controller(pod: PodLike) -> str | None:
 
 def _has_emptydir(pod: PodLike) -> bool:
     return any(read(volume, "emptyDir") is not None for volume in read(pod, "spec", "volumes") or ())
+
+
+def _hides_emptydir(pod: PodLike) -> bool:
+    """Return whether this is a running pykube-ng `Pod` with an emptyDir volume, which only its `obj` shows.
+
+    Such a pod is selected nevertheless, because an error would stop the drains of programs that rely on that.
+    """
+    wrapped = getattr(pod, "obj", None)
+    if not isinstance(wrapped, dict) or _has_emptydir(pod):
+        return False
+    return _has_emptydir(wrapped) and not _finished(wrapped)
+
+
+@lru_cache(maxsize=4096)  # A controller selects the same pods in every pass.
+def _warn_once_of_emptydir(key: str, _uid: str) -> None:
+    _log.warning(
+        "pod %r is selected although its emptyDir data will be lost; call pods_to_evict() with each pod's `obj` to"
+        " prevent that, or with delete_emptydir_data=True to accept it",
+        key,
+    )
 
 
 def _ready(status: Any) -> bool:

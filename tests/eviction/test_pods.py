@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -127,3 +128,14 @@ def test_static_pod_of_the_dynamic_client_is_skipped() -> None:
     pods = [pod("static", "Node", annotations=MIRROR), pod("web", annotations={"team": "shop"})]
     selected = pods_to_evict(dynamic.ResourceInstance(None, {"kind": "Pod", **one}) for one in pods)
     assert [ref.name for ref in selected] == ["web"]
+
+
+def test_emptydir_of_a_pykube_pod_causes_one_warning(caplog: pytest.LogCaptureFixture) -> None:
+    """When a pykube-ng pod would lose its emptyDir data without consent, it should warn once about that pod."""
+    raw = [pod("cache", emptydir=True), pod("plain"), pod("job", emptydir=True, phase="Succeeded")]
+    pods = [SimpleNamespace(obj=one, metadata=one["metadata"]) for one in raw]
+    selected = pods_to_evict(pods, delete_emptydir_data=True)
+    assert caplog.messages == []
+    assert pods_to_evict(pods) == pods_to_evict(pods) == selected
+    (message,) = caplog.messages
+    assert "/cache' is selected although its emptyDir data will be lost" in message
