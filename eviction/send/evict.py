@@ -271,10 +271,13 @@ class _Attempt:
         results: dict[PodRef, EvictResult] = {}
         slots = asyncio.Semaphore(self.concurrency)
         clock = asyncio.get_running_loop().time
+        # The first requests start together, so they are all sent even if one of them gets its response instantly.
+        overload_at_start = self._current_overload()
 
-        async def one(pod: PodRef) -> None:
+        async def one(pod: PodRef, *, is_queued: bool) -> None:
             async with slots:
-                if overload := self._current_overload():
+                overload = self._current_overload() if is_queued else overload_at_start
+                if overload is not None:
                     results[pod] = EvictResult(pod, Outcome.REFUSED, overload)
                     self.history.postpone(pod)
                     return
@@ -288,8 +291,8 @@ class _Attempt:
 
         try:
             async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
-                for pod in pods:
-                    group.create_task(one(pod))
+                for position, pod in enumerate(pods):
+                    group.create_task(one(pod, is_queued=position >= self.concurrency))
         except TimeoutError:
             if not limit.expired():
                 raise

@@ -54,3 +54,10 @@ async def test_pods_take_turns_during_recurring_overloads(throttle, clock) -> No
         await evict_node(api, "n1", PODS[:20], throttle=throttle)
         clock.advance(1)
     assert [api.count(one.name) for one in PODS[:20]] == [1] * 20
+
+
+async def test_first_requests_start_together(throttle) -> None:
+    """When a mock client reports an overload instantly, it should get as many requests as a real server would."""
+    api = FakeApi({PODS[0].name: OVERLOAD})
+    await evict_node(api, "n1", PODS, throttle=throttle)
+    assert len(api.evictions) == 5
