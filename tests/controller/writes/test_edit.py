@@ -57,6 +57,7 @@ def data(server):
     return server.get(CONFIG_MAPS, "c", namespace="shop")["data"]
 
 
+@pytest.mark.long
 @each_form
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "2"))))
 async def test_generated_edits(server, form, seed):
