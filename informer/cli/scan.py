@@ -60,12 +60,14 @@ async def _warn_of_deleted_rules(options: argparse.Namespace, scope: ScanScope) 
         installed = await fetch_crd(scope.api, scope.resource, scope.cluster)
     except CommandError:
         risk = "may delete rules of the cluster's CRD, which could not be read"
+        advice = "check that the file matches it"
     else:
         deleted = rules.deleted_by(patch, installed)
         if not deleted:
             return
         risk = f"would delete rules that only the cluster's CRD has ({one_line('; '.join(deleted))})"
-    print(f"note: the patch {risk}; for a patch that keeps them, omit --crd-file", file=sys.stderr)
+        advice = "for a patch that keeps them, omit --crd-file"
+    print(f"note: the patch {risk}; {advice}", file=sys.stderr)
 
 
 def _unchecked_maps(asked: Iterable[CheckOption]) -> list[CheckOption]:

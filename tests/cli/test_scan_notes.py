@@ -17,8 +17,9 @@ WITH_RULE = TEXT | {"x-kubernetes-validations": [{"rule": "self != '0s'"}]}
 
 
 @pytest.mark.parametrize("how", [CHECK, ("--error", 'time: missing unit in duration "1"')], ids=["check", "error"])
-async def test_commands_of_a_report_need_the_context(server, cli, how):
-    """When a JSON report of a scan with `--context` has commands, it should stay the same, and a note should name the flag."""
+async def test_commands_of_a_report_need_the_context(server, cli, how, monkeypatch):
+    """When a JSON report of a scan with `--context` has commands, it should name the flag on a terminal."""
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     assert "--context" not in (await cli(*SCAN, *how, "--context", "fake")).err
     server.create(NODEPOOLS, pool("a", "1"))
     plain = await cli(*SCAN, *how)
@@ -26,6 +27,13 @@ async def test_commands_of_a_report_need_the_context(server, cli, how):
     assert (found.code, found.out) == (1, plain.out)
     assert found.err.count("--context=fake") == 1
     assert "current context" not in plain.err
+
+
+async def test_report_can_be_parsed_together_with_stderr(server, cli):
+    """When a script passes `--context` and redirects stderr, it should get nothing but the JSON report."""
+    server.create(NODEPOOLS, pool("a", "1"))
+    found = await cli(*SCAN, *CHECK, "--context", "fake")
+    assert (found.code, found.err) == (1, "")
 
 
 @pytest.mark.parametrize("name", ["labels", "annotations"])
@@ -54,7 +62,7 @@ async def test_empty_crd_file(server, cli):
     ("in_file", "installed", "note"),
     [
         (TEXT, {"nodeDrainTimeout": WITH_RULE}, "would delete rules that only the cluster's CRD has (self != '0s')"),
-        (TEXT, None, "could not be read"),
+        (TEXT, None, "could not be read; check that the file matches it"),
         (WITH_RULE, {"nodeDrainTimeout": WITH_RULE}, ""),
         (TEXT, {"nodeDrainTimeout": TEXT, "other": WITH_RULE}, ""),
         (TEXT, {"other": WITH_RULE}, ""),
