@@ -508,17 +508,13 @@ async def test_watch_timeout_among_events_of_one_version_loses_no_object(monkeyp
         assert (set(informer.lister), informer.health.state) == (set("abcde"), "live")
 
 
-@pytest.mark.parametrize(("value", "text"), [(7, "7"), (0, "0"), (1.5, "1.5"), (True, "true"), (HTTPStatus.OK, "200")])
-async def test_selectors_see_numbers_and_booleans_as_strings(value: object, text: str) -> None:
-    """When a label's value is a number or a boolean, a selector should match its JSON text, whether the row is valid or
-    quarantined. The row should keep the value.
-    """
-    rows = [host("good"), host("invalid", timeout="1"), host("unencodable", port=object())]
+@pytest.mark.parametrize(("value", "warnings"), [(7, 1), (1.5, 1), (False, 1), (None, 0)])
+async def test_label_that_is_not_a_string_is_ignored(value: object, warnings: int, caplog) -> None:
+    """When a label's value is not a string, it should be ignored, with one warning unless the value is None."""
+    rows = [host("a"), host("b")]
     for row in rows:
-        row["metadata"]["labels"] = {"rack": value, "site": "x", "owner": None}
-    selector = f"rack={text},site=x,!owner"
-    async with SharedInformer(DegradedListerWatcher(scripted(*rows), checks=[checks.duration("timeout")])) as hosts:
+        row["metadata"]["labels"] = {"site": "x", "rack": value}
+    async with SharedInformer(scripted(*rows)) as hosts:
         await hosts.wait_for_sync()
-        (good,) = hosts.lister.list(label_selector=selector)
-        assert (good.metadata.name, good["metadata"]["labels"]["rack"]) == ("good", value)
-        assert {entry.name for entry in hosts.lister.withheld(label_selector=selector)} == {"invalid", "unencodable"}
+        assert [row.metadata.labels for row in hosts.lister.list(label_selector="!rack")] == [{"site": "x"}] * 2
+    assert caplog.text.count("ignore the label") == caplog.text.count("the label 'rack' of a,") == warnings
