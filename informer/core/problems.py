@@ -15,6 +15,8 @@ Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
+# The `no_command` of `checks.known_bad`. It identifies that check's problem, even if a user's function wraps the check.
+RELEASE_THE_KEY = "remove the key from the known-bad keys, then call relist()"
 
 # The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
 # fix commands need no escaping.
@@ -135,8 +137,6 @@ class Problem:
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
     expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
-    # Set by `checks.known_bad`. It is part of the problem, so that it survives a user's function around that check.
-    _known_bad: bool = field(default=False, alias="_known_bad", kw_only=True, eq=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
@@ -148,7 +148,7 @@ class Problem:
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
         # A pickle of an earlier release lacks these attributes.
-        added = {"expected_types": (), "no_command": "", "expected_is_plain": False, "_known_bad": False}
+        added = {"expected_types": (), "no_command": "", "expected_is_plain": False}
         for name, value in {**added, **state}.items():
             object.__setattr__(self, name, value)
 
@@ -165,7 +165,8 @@ class Problem:
 
 def is_known_bad(problems: Iterable[Problem]) -> bool:
     """Return whether an object with these problems was taken out of service by its key."""
-    return any(getattr(problem, "_known_bad", False) for problem in problems)  # a test double may lack the field
+    # A test double may lack the field.
+    return any(getattr(problem, "no_command", "") == RELEASE_THE_KEY for problem in problems)
 
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pickle
 
+import attrs
 import pytest
 
-from informer import DegradedListerWatcher, Deleted, KubeObject, ListOptions, Problem, checks
-from informer.checks.known_bad_keys import KnownBadKeys
+from informer import DegradedListerWatcher, Deleted, KubeObject, ListOptions, checks
 from tests.degraded.support import Scripted, bad, receive
 
 KNOWN_BAD = checks.known_bad({"team-a/x"})
@@ -23,7 +23,7 @@ def out_of_memory(_obj: KubeObject) -> object:
     [
         pytest.param(KNOWN_BAD, id="plain"),
         pytest.param(lambda obj: [*KNOWN_BAD(obj)], id="wrapped"),
-        pytest.param(pickle.loads(pickle.dumps(KnownBadKeys({"team-a/x"}, Problem((), "", "bad")))), id="old pickle"),
+        pytest.param(pickle.loads(pickle.dumps(KNOWN_BAD)), id="pickled"),
     ],
 )
 async def test_known_bad_object_is_checked_but_not_decoded(check) -> None:
@@ -47,3 +47,9 @@ async def test_deletion_of_a_served_object_is_decoded() -> None:
     await source.list(ListOptions())
     keys.add("team-a/x")
     assert await receive(source) == [Deleted("team-a/x", "u-x", "3", "x")]
+
+
+def test_problem_has_only_public_fields() -> None:
+    """When a program exports the problem of a known-bad object with `attrs.asdict`, it should get no private field."""
+    (problem,) = KNOWN_BAD(bad("x").object)
+    assert [name for name in attrs.asdict(problem) if name.startswith("_")] == []

@@ -518,3 +518,16 @@ async def test_label_that_is_not_a_string_is_ignored(value: object, warnings: in
         await hosts.wait_for_sync()
         assert [row.metadata.labels for row in hosts.lister.list(label_selector="!rack")] == [{"site": "x"}] * 2
     assert caplog.text.count("ignore the label") == caplog.text.count("the label 'rack' of a,") == warnings
+
+
+async def test_unencodable_row_with_a_known_bad_key_has_no_last_valid_state() -> None:
+    """When the key of a row that no check can read becomes known-bad, `last_valid` should stop returning the row."""
+    row, keys = host("a"), set()
+    async with SharedInformer(DegradedListerWatcher(scripted(row), checks=[checks.known_bad(keys)])) as hosts:
+        await hosts.wait_for_sync()
+        row["port"] = object()
+        await hosts.relist()
+        assert (hosts.lister.last_valid("a").name, hosts.lister.complete) == ("a", False)
+        keys.add("a")
+        await hosts.relist()
+        assert hosts.lister.last_valid("a") is None
