@@ -62,6 +62,9 @@ def wait_for(
     The wait lists and watches only this object, and retries failed requests with exponential backoff. It needs the
     RBAC verbs `list` and `watch`, which may be restricted by `resourceNames`. Without `watch`, it lists every 5 s.
 
+    It also polls an API without resource versions, such as `metrics.k8s.io`. If there is a timeout, only success ends
+    such a wait early: a missing object or an exception from the condition counts only at the timeout.
+
     Args:
         client: An `ApiClient` of the package `kubernetes`, an API object such as `BatchV1Api`, or the result of
             `blocking.connect`.
