@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import AsyncExitStack
 from typing import Any
 
 import msgspec
@@ -54,19 +55,28 @@ async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dic
         version = await _list(api, store)
         result: dict[str, Any] = {"objects": span.costs(objects)}
         assert len(store) == objects
-        async with await _get(api, {"watch": "true", "resourceVersion": version}) as response:
+        async with AsyncExitStack() as responses:
+            response = await responses.enter_async_context(await _watch(api, version))
             for rate, events in bursts:
                 span = await begin(turns=False)
                 await asyncio.to_thread(bring_updates, go, rate, events)
-                handled = await _read_events(response, store, events)
+                handled: dict[str, float] = {}
+                while len(handled) < events:
+                    if response.content.at_eof():  # an overloaded API server ends a watch that falls behind
+                        response = await responses.enter_async_context(await _watch(api, version))
+                    handled |= await _read_events(response, store, events - len(handled))
+                    version = next(reversed(handled), version)
                 result[f"{rate}"] = {**span.costs(events), "handled": handled}
     return result
 
 
-async def _get(api: Any, query: dict[str, str]) -> Any:
-    headers = {"Accept": "application/json"}
-    if "watch" in query:
-        headers["Accept-Encoding"] = "identity"  # as the informer does
+async def _watch(api: Any, version: str) -> Any:
+    query = {"watch": "true", "resourceVersion": version}
+    return await _get(api, query, encoding="identity")  # as the informer does
+
+
+async def _get(api: Any, query: dict[str, str], encoding: str = "gzip") -> Any:
+    headers = {"Accept": "application/json", "Accept-Encoding": encoding}
     return await send(api, "GET", "/api/v1/pods", query=query, headers=headers, timeout=600)
 
 
@@ -85,10 +95,12 @@ async def _list(api: Any, store: _Store) -> str:
 
 
 async def _read_events(response: Any, store: _Store, count: int) -> dict[str, float]:
-    """Store the next `count` updates, and return the time at which each version was stored."""
+    """Store `count` updates, or fewer if the watch ends, and return the time at which each version was stored."""
     handled = {}
     for _ in range(count):
         line = await response.content.readline()
+        if not line:
+            break
         metadata = _decode_event(line).object.metadata
         store[f"{metadata.namespace}/{metadata.name}"] = (metadata, line)
         handled[metadata.resource_version] = time.time()

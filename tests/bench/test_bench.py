@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import shutil
@@ -10,9 +11,11 @@ import ssl
 import sys
 import zlib
 from collections.abc import Iterator
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -20,7 +23,7 @@ import yaml
 
 import tests.bench.__main__
 from informer import KubeObject
-from tests.bench import chart, models, page, peers, process, reads, report, runs, worker
+from tests.bench import bare_reader, chart, models, page, peers, process, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
 from tests.bench.rows import CLUSTER, IN_THREAD, MANY_OBJECTS, OTHERS, PAIRS, TABLE, Row, busy
 
@@ -332,3 +335,21 @@ def test_model_benchmark_updates_only_its_section_of_the_page(tmp_path: Path, mo
     text = (tmp_path / "performance.md").read_text()
     assert (text[:6], text[-5:], "old" in text) == ("before", "after", False)
     assert "| `V1Pod` of kubernetes-asyncio | 1.0 (1.00 ×) | 1.0 |" in text
+
+
+async def test_bare_reader_resumes_a_watch_that_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the server ends each watch after one event, the bare reader should resume from that event's version."""
+
+    async def watch(_api: object, version: str) -> Any:
+        content = asyncio.StreamReader()
+        content.feed_data(PODS.events["MODIFIED"].fill(0, int(version) + 1))
+        content.feed_eof()
+        return nullcontext(Mock(content=content))
+
+    monkeypatch.setattr(bare_reader, "connect", nullcontext)
+    monkeypatch.setattr(bare_reader, "begin", AsyncMock(return_value=Mock(costs=lambda _: {})))
+    monkeypatch.setattr(bare_reader, "bring_updates", Mock())
+    monkeypatch.setattr(bare_reader, "_list", AsyncMock(return_value=f"{FIRST_VERSION}"))
+    monkeypatch.setattr(bare_reader, "_watch", watch)
+    figures = await bare_reader.measure("", "", 0, [[50, 3]])
+    assert [int(version) - FIRST_VERSION for version in figures["50"]["handled"]] == [1, 2, 3]
