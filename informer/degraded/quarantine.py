@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 
 from attrs import define, evolve, field, frozen
+from msgspec.structs import replace
 
 from informer.core.arguments import require_number, require_seconds
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
@@ -223,6 +224,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         """
         assert self._resource is not None
         stamp = self._now()
+        metadata = item.object.metadata
+        if item.labels:  # A selector must match the same labels whether or not the object is quarantined.
+            metadata = replace(metadata, labels={**item.labels, **metadata.labels})
         fresh = QuarantinedObject(
             self._resource,
             item.key,
@@ -232,7 +236,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             first_seen=stamp,
             last_seen=stamp,
             times_seen=1,
-            metadata=item.object.metadata,
+            metadata=metadata,
             raw=item.object.raw,
         )
         return self.add(fresh)

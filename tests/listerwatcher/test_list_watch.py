@@ -508,9 +508,25 @@ async def test_watch_timeout_among_events_of_one_version_loses_no_object(monkeyp
         assert (set(informer.lister), informer.health.state) == (set("abcde"), "live")
 
 
-@pytest.mark.parametrize(("value", "warnings"), [(7, 1), (1.5, 1), (False, 1), (None, 0)])
-async def test_label_that_is_not_a_string_is_ignored(value: object, warnings: int, caplog) -> None:
-    """When a label's value is not a string, it should be ignored, with one warning unless the value is None."""
+@pytest.mark.parametrize(("value", "text"), [(7, "7"), (0, "0"), (HTTPStatus.OK, "200")])
+async def test_selectors_match_integer_labels(value: int, text: str) -> None:
+    """When a label's value is an integer, a selector should match it, whether the row is valid or quarantined. The row
+    should stay as it is.
+    """
+    rows = [host("good"), host("invalid", timeout="1"), host("unencodable", port=object())]
+    for row in rows:
+        row["metadata"]["labels"] = {"rack": value, "site": "x", "owner": None}
+    selector = f"rack={text},site=x,!owner"
+    async with SharedInformer(DegradedListerWatcher(scripted(*rows), checks=[checks.duration("timeout")])) as hosts:
+        await hosts.wait_for_sync()
+        (good,) = hosts.lister.list(label_selector=selector)
+        assert (good["metadata"]["labels"]["rack"], good.metadata.labels) == (value, {"site": "x"})
+        assert {entry.name for entry in hosts.lister.withheld(label_selector=selector)} == {"invalid", "unencodable"}
+
+
+@pytest.mark.parametrize(("value", "warnings"), [(1.5, 1), (False, 1), (None, 0)])
+async def test_label_of_another_type_is_ignored(value: object, warnings: int, caplog) -> None:
+    """When a label's value is a float, a boolean or None, it should be ignored, with one warning except for None."""
     rows = [host("a"), host("b")]
     for row in rows:
         row["metadata"]["labels"] = {"site": "x", "rack": value}
