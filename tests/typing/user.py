@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import assert_never, assert_type
 
 from attrs import frozen
 from kubernetes_asyncio.client import CoreV1Api
 
 from eviction import (
+    BudgetIndex,
     Deadline,
     Denied,
     EvictionThrottle,
@@ -208,6 +209,15 @@ async def by_hand(api: CallsApi, node: str, pods: list[PodRef], deadline: Deadli
     else:
         assert_type(permit, Denied)
     return deadline.clamp(permit.requeue)
+
+
+def durations_as_timedeltas(second: timedelta) -> None:
+    throttle = EvictionThrottle(30 * second, max_interval=300 * second)
+    assert_type(throttle.interval, float)
+    throttle.release("node-1", min_gap=second)
+    BudgetIndex(throttle, wake=print, probe_every=10 * second)
+    results = PassResults(floor=second, ceiling=60 * second, retry_errors_in=5 * second)
+    assert_type(results.requeue.delay, float | None)
 
 
 def what_was_it(error: Exception) -> str:
