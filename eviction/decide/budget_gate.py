@@ -48,15 +48,21 @@ class BudgetGate:
         else:
             self._index.release_finished(self._node, pods)
 
-    def first_batch(self, pods: list[PodRef]) -> list[PodRef]:
-        """Begin the attempt, and return the pods that their PDBs are expected to allow, or that serve as probes."""
+    def first_batch(self, pods: list[PodRef], *, follows_failure: bool) -> list[PodRef]:
+        """Begin the attempt, and return the pods that their PDBs are expected to allow, or that serve as probes.
+
+        Args:
+            pods: The pods to evict.
+            follows_failure: Whether a request of the previous attempt failed. Such retries can come every second, so
+                they probe a PDB only when its probe is due.
+        """
         self._mark = self._throttle.mark()
         if self._index is None:
             return pods
         self._index.forget(self._node)
         self._started_at = self._throttle.now()
         self.skipped = self._index.predict_refusals(pods)
-        if len(self.skipped) < len(pods):
+        if len(self.skipped) < len(pods) and not follows_failure:
             # At least one eviction will be sent, and its rejection would delay the whole node for an interval. A cached
             # status from before this attempt would expire during that delay, so do not trust it, and probe its PDB now.
             self.skipped = self._index.predict_refusals(pods, since=self._started_at)
@@ -87,8 +93,13 @@ class BudgetGate:
         if self._index is None or not any(refusal.kind in UNANSWERED for refusal in refusals):
             return refusals
         # A failed request is retried after its own short backoff. A blocking PDB need not extend that to an interval,
-        # because the index keeps its pods out of the retry.
-        return [one for one in refusals if one.kind is not RefusalKind.BUDGET or one.retry_after]
+        # provided that the index keeps its pods out of the retry.
+        kept_out = self.skipped | self._index.predict_refusals(list(blocked), since=-math.inf)
+        return [
+            refusal
+            for pod, refusal in blocked.items()
+            if refusal.kind is not RefusalKind.BUDGET or refusal.retry_after or pod not in kept_out
+        ]
 
     def finish(self, blocked: Mapping[PodRef, Refusal]) -> None:
         """Register the node to be woken by the PDBs that block it. The throttle must already be delaying the node."""
@@ -105,7 +116,8 @@ class BudgetGate:
 
     def pass_on(self, blocked: Mapping[PodRef, Refusal]) -> None:
         """Give the disruptions that were reserved for the node to the next nodes, unless these pods still need them."""
-        if isinstance(self._index, BudgetIndex):  # A test double has only the public members.
+        # A test double has only the public members, even if it is a subclass that skips `__init__`.
+        if isinstance(self._index, BudgetIndex) and hasattr(self._index, "_reserved"):
             remaining = [pod for pod, refusal in blocked.items() if _holds_back(refusal)]
             self._index._pass_on(self._node, remaining)  # noqa: SLF001 - not for users
 

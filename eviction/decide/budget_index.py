@@ -95,7 +95,7 @@ class BudgetIndex:
     can wait for the throttle's `max_interval`. A longer `probe_every`, or the throttle's backoff, extends the wait.
 
     An eviction that times out or gets a 5xx may have used up a disruption. If that was the PDB's last one, the
-    node's other pods under that PDB are skipped and reported as blocked by it until the request is retried.
+    node's other pods under that PDB are skipped and reported as blocked by it for as long as the retries fail too.
 
     A rejected eviction can have a useful side effect: KubeVirt's webhook, for example, starts a live migration. For
     that reason, if a PDB requires all of its pods to be healthy, each of those pods is tried once immediately, and
@@ -185,7 +185,7 @@ class BudgetIndex:
         This method can be used as an informer's `on_add(new)` and `on_update(old, new)` handler.
 
         Args:
-            budget: The PDB, as a dict, a client's model or an informer's object.
+            budget: The PDB, as a dict, a client's model or an informer's object. With pykube-ng, pass its `obj`.
             updated: The new state of the PDB, if `budget` is its old state.
             api_version: The API version in which the PDB was read, because the items of a LIST response omit it. It
                 matters for an empty selector, which selects every pod in policy/v1 and none in policy/v1beta1. If

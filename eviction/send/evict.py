@@ -7,7 +7,7 @@ import logging
 from collections.abc import Hashable, Iterable, Mapping
 from datetime import timedelta
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from attrs import evolve, frozen
 
@@ -16,7 +16,7 @@ from eviction.decide.backoff import asks_to_stop, needs_human
 from eviction.decide.budget_gate import BudgetGate
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
-from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal, unready_hint
+from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind, describe_refusal, unready_hint
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
@@ -27,6 +27,11 @@ if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics
 
 _log = logging.getLogger("eviction.drain")
+
+_POSTPONED: Final = "the API server is overloaded; not asked"
+
+_NO_WAIT: Final = 1e-9
+"""A Retry-After that is over at once. The throttle would take 0 for a missing one, and apply its own backoff."""
 
 
 class CallsApi(Protocol):
@@ -222,6 +227,7 @@ async def evict_node(
     gate = BudgetGate(budgets, throttle, node)
     if deadline.expired:
         gate.pass_on({})
+        forget_history(throttle, node)
         return NodeResult(node, deadline.clamp(Requeue.NOW), (), throttle.peek(node))
     require_member("budgets", budgets, ("forget", "release_finished"), "a BudgetIndex", optional=True)
     gate.observe(refs)
@@ -241,8 +247,9 @@ async def evict_node(
     with permit:
         results = await attempt.try_allowed(history.take_turns(refs), gate)
         result = NodeResult(node, Requeue.DONE, tuple(results[pod] for pod in refs), None)
-        _answer(permit, gate.delaying(result.blocked), result.message)
+        _answer(permit, [attempt.as_of_now(refusal) for refusal in gate.delaying(result.blocked)], result.message)
     gate.finish(result.blocked)
+    history.has_failed = any(refusal.kind in UNANSWERED for refusal in result.blocked.values())
     if not result.blocked:
         forget_history(throttle, node)
     elif lasting := history.refusals_to_log(result.blocked):
@@ -304,13 +311,19 @@ class _Attempt:
     async def try_allowed(self, pods: list[PodRef], gate: BudgetGate) -> dict[PodRef, EvictResult]:
         """Evict the pods that the gate lets through, and return the results for all pods."""
         results = {pod: EvictResult(pod, Outcome.TERMINATING) for pod in pods if pod.terminating}
-        batch = gate.first_batch([pod for pod in pods if not pod.terminating])
+        batch = gate.first_batch([pod for pod in pods if not pod.terminating], follows_failure=self.history.has_failed)
         while batch:
             tried = await self.try_each(batch)
             results |= tried
             responses = {pod: one.refusal for pod, one in tried.items() if one.outcome is not Outcome.GONE}
             batch = gate.next_batch(responses, is_out_of_time=self.deadline.expired)
         return results | {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in gate.skipped.items()}
+
+    def as_of_now(self, refusal: Refusal) -> Refusal:
+        """Shorten a postponed pod's wait to what is left of the pause, so that reporting it does not restart that."""
+        if refusal.kind is not RefusalKind.OVERLOADED or refusal.message != _POSTPONED:
+            return refusal
+        return self._current_overload() or evolve(refusal, retry_after=_NO_WAIT)
 
     def _report_overload(self, refusal: Refusal) -> None:
         if type(self.permit) is Permit:  # A test double has only the public members.
@@ -321,7 +334,7 @@ class _Attempt:
         seconds = self.permit._stopped_for() if type(self.permit) is Permit else 0  # noqa: SLF001 - not for users
         if not seconds:
             return None
-        return Refusal(RefusalKind.OVERLOADED, "the API server is overloaded; not asked", retry_after=seconds)
+        return Refusal(RefusalKind.OVERLOADED, _POSTPONED, retry_after=seconds)
 
 
 def _answer(permit: Permit, refusals: list[Refusal], message: str) -> None:

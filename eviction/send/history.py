@@ -27,9 +27,14 @@ _lock: Final = threading.Lock()
 
 @define
 class NodeHistory:
-    """What earlier attempts have left behind for one node."""
+    """What earlier attempts have left behind for one node.
 
-    _logged_causes: frozenset[str] = frozenset()
+    Attributes:
+        has_failed: Whether the last attempt met an overload or a transient failure.
+    """
+
+    has_failed: bool = False
+    _logged_causes: dict[PodRef, str] = field(factory=dict)
     _postponed: list[PodRef] = field(factory=list)
 
     def postpone(self, pod: PodRef) -> None:
@@ -50,12 +55,11 @@ class NodeHistory:
         # This includes a 401, because the request has already been repeated with a fresh token.
         lasting = {pod: refusal for pod, refusal in blocked.items() if refusal.kind in NEEDS_HUMAN}
         # The API server quotes the pod's name, but one missing permission is the same cause for every pod.
-        causes = frozenset(describe_refusal(refusal).replace(f'"{pod.name}"', "") for pod, refusal in lasting.items())
-        has_new_cause = not causes <= self._logged_causes
-        # A request that failed or was skipped does not show that an earlier cause has been fixed.
-        is_conclusive = all(refusal.status and refusal.kind not in UNANSWERED for refusal in blocked.values())
-        if has_new_cause or is_conclusive:
-            self._logged_causes = causes
+        causes = {pod: describe_refusal(refusal).replace(f'"{pod.name}"', "") for pod, refusal in lasting.items()}
+        has_new_cause = not set(causes.values()) <= set(self._logged_causes.values())
+        # A request that failed or was skipped does not show that the pod's earlier cause has been fixed.
+        unknown = {pod for pod, refusal in blocked.items() if not refusal.status or refusal.kind in UNANSWERED}
+        self._logged_causes = {pod: cause for pod, cause in self._logged_causes.items() if pod in unknown} | causes
         return lasting if has_new_cause else {}
 
 
@@ -71,6 +75,6 @@ def history_of(throttle: object, node: Hashable) -> NodeHistory:
 
 
 def forget_history(throttle: object, node: Hashable) -> None:
-    """Drop the history of a node that is no longer blocked."""
+    """Drop the history of a node that is no longer blocked, or whose drain has timed out."""
     with _lock, suppress(TypeError, KeyError):
         del _histories[throttle][node]

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from eviction import Deadline, NodeResult, PodRef, evict_node
+from eviction import BudgetIndex, Deadline, NodeResult, PodRef, evict_node
 
-from .evicting import EVICTED, GONE, OVERLOAD, FakeApi, status
+from .evicting import EVICTED, GONE, OVERLOAD, FakeApi, pdb_rejection, status
 from .test_budgets import WEBHOOK_DENIAL, IndexHarness, budget, pod
 
 
@@ -74,3 +74,29 @@ async def test_unused_disruption_goes_to_the_next_node(world, pods, response, de
         await attempt(world, api, "n1", *pods, deadline=deadline)
     assert world.take_woken() == woken
     assert [node for node in ("n2", "n3") if world.throttle.peek(node) is None] == woken
+
+
+@pytest.mark.parametrize("failure", [OVERLOAD, status(500)])
+@pytest.mark.parametrize("app", ["web", "unknown-to-the-index"])
+async def test_retries_of_a_failed_request_do_not_repeat_a_blocked_eviction(world, failure, app) -> None:
+    """When one pod's requests keep failing, it should still try a pod that a PDB blocks only once per interval."""
+    api = FakeApi({"blocked": pdb_rejection(app), "failing": failure})
+    for _ in range(50):
+        await attempt(world, api, "n1", pod("blocked", {"app": app}), pod("failing", {}))
+        world.clock.advance(1)
+    assert api.count("blocked") == 2
+
+
+async def test_a_double_of_the_index_may_skip_its_constructor(throttle) -> None:
+    """When the index is a subclass without the state of a real one, it should use only its public methods."""
+
+    class Recorder(BudgetIndex):
+        def __init__(self) -> None:
+            self.forgotten = []
+
+        def forget(self, key, /) -> None:
+            self.forgotten.append(key)
+
+    index = Recorder()
+    await evict_node(FakeApi(), "n1", [], throttle=throttle, budgets=index)
+    assert index.forgotten == ["n1"]

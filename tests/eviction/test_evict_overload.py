@@ -61,3 +61,23 @@ async def test_first_requests_start_together(throttle) -> None:
     api = FakeApi({PODS[0].name: OVERLOAD})
     await evict_node(api, "n1", PODS, throttle=throttle)
     assert len(api.evictions) == 5
+
+
+@pytest.mark.parametrize(("elapsed", "left"), [(0.75, 0.25), (5, 0)])
+async def test_postponed_pods_do_not_restart_the_pause(throttle, clock, elapsed, left) -> None:
+    """When a node that another node's overload stopped ends its attempt later, it should not extend the pause."""
+
+    async def slow() -> Response:
+        await asyncio.sleep(0.3)
+        clock.advance(elapsed)
+        return EVICTED
+
+    api = responding(EVICTED)
+    api.answers |= {"a": partial(asyncio.sleep, 0.05, OVERLOAD), "slow": slow}
+    _, stopped = await asyncio.gather(
+        evict_node(api, "n1", [pod("a")], throttle=throttle),
+        evict_node(api, "n2", [pod("slow"), *PODS], throttle=throttle),
+    )
+    assert stopped.requeue.delay == left
+    clock.advance(left)
+    assert throttle.peek("n3") is None

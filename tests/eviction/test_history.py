@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from eviction import EvictionThrottle, evict_node
+from eviction import Deadline, EvictionThrottle, evict_node
 from eviction.send import history
 
 from .evicting import EVICTED, OVERLOAD, SEVERAL, FakeApi, Response, pdb_rejection, pod, status
@@ -67,3 +67,19 @@ def test_histories_are_bounded(throttle, monkeypatch) -> None:
     kept, dropped, _, _ = (history.history_of(throttle, node) for node in "abac")
     assert history.history_of(throttle, "a") is kept
     assert history.history_of(throttle, "b") is not dropped
+
+
+async def test_causes_that_show_in_turns_are_logged_once(throttle, clock, caplog) -> None:
+    """When two pods need a person and their requests fail in turns, it should log each cause once."""
+    for responses in [{"a": forbidden(), "b": status(500)}, {"a": status(500), "b": SEVERAL}] * 3:
+        await evict_node(FakeApi(responses), "n1", [pod("a"), pod("b")], throttle=throttle)
+        clock.advance(30)
+    assert len(caplog.records) == 2
+
+
+async def test_new_drain_after_a_timeout_logs_again(throttle, clock, caplog) -> None:
+    """When a node's drain has timed out, it should log the same cause again for its next drain."""
+    for deadline in (None, Deadline(0), None):
+        await evict_node(FakeApi({"a": forbidden()}), "n1", [pod("a")], throttle=throttle, deadline=deadline)
+        clock.advance(300)
+    assert len(caplog.records) == 2
