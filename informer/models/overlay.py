@@ -117,11 +117,21 @@ class Overlay:
         copied_from = {n: old[m] for n, m in pairs.items() if n not in as_read and id(old[m][0]) not in continued}
 
         new_items = [item for n, item in enumerate(at.written) if n not in as_read and n not in copied_from]
-        if any(isinstance(item, EncodedInstance) for item in new_items):
-            continued.update(id(read) for read, _ in copied_from.values())
-            if lost := write_back.lost_fields(pair for pair in old if id(pair[0]) not in continued):
-                self.warn_of_lost(at.path, lost)
+        continued.update(id(read) for read, _ in copied_from.values())
+        removed = [pair for pair in old if id(pair[0]) not in continued]
+        if new_items and (lost := _lost_fields(removed, new_items)):
+            self.warn_of_lost(at.path, lost)
         return copied_from
+
+
+def _lost_fields(removed: Sequence[tuple[Any, Any]], new_items: Sequence[Any]) -> str:
+    """Name the undeclared fields of the removed items, if a new item may be one of them under another name."""
+    if any(isinstance(item, EncodedInstance) for item in new_items):
+        return write_back.lost_fields(removed)
+    # Replacing an instance with a dict is deliberate. But a `TypedDict` is read as a dict, which has no origin.
+    return write_back.lost_fields(
+        (EncodedInstance(read, read), stored) for read, stored in removed if type(read) is dict
+    )
 
 
 def _origins(read: Any, stored: Any) -> dict[int, tuple[Any, Any]]:

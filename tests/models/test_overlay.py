@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 import msgspec
 import pytest
@@ -180,3 +180,16 @@ async def test_client_class(server):
         server, spec, {"unschedulable": True, "x": 1}, lambda spec: setattr(spec, "unschedulable", None)
     )
     assert stored == {"x": 1}
+
+
+async def test_renamed_typed_dict(server, caplog):
+    """When a `TypedDict` in a list is renamed, a warning should name the undeclared fields that it loses."""
+
+    class Item(TypedDict):
+        name: str
+
+    spec = make("attrs", parts=(list[Item], REQUIRED))
+    stored = await edited(server, spec, {"parts": [{"name": "a", "x": 1}]}, lambda spec: spec.parts[0].update(name="b"))
+    assert stored == {"parts": [{"name": "b"}]}
+    (warning,) = warnings(caplog)
+    assert "replaces an item that has x," in warning

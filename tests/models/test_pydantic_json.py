@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import pytest
 
 from informer import Duration, Metadata, Quantity
+from informer.resources import CONFIG_MAPS
 from tests.controller.operating import WEBSITES, once
 from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, make
@@ -267,3 +268,17 @@ async def test_later_type_of_a_union_with_a_leaf(server, hint, value, stored):
     assert await written_back(server, spec, {"value": "1m"}, lambda spec: setattr(spec, "value", value)) == {
         "value": stored
     }
+
+
+async def test_later_type_of_a_union_stays_a_string_elsewhere(server):
+    """When `Duration | int` is dumped, or written to a resource that its class does not read, 5 should be a string."""
+    spec = pydantic.create_model("Spec", value=(Duration | int, ...))
+
+    async def act(site, context):
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": site.spec})
+        await context.patch({"spec": spec(value=6)})
+        assert site.spec.model_dump(mode="json") == {"value": "5"}
+
+    site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"value": 5}, act)
+    assert site["spec"] == {"value": 6}
+    assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"value": "5"}

@@ -8,8 +8,10 @@ import os
 from datetime import UTC, datetime
 
 import pytest
+from prometheus_client import CollectorRegistry
 
-from informer import ApiError, QuarantinedError
+from informer import ApiError, InformerOptions, QuarantinedError
+from informer.controller import Condition, NotLeaderError
 from informer.testing import faults, match
 from tests.controller.operating import (
     CACHES,
@@ -33,6 +35,7 @@ from tests.controller.writes.test_no_write_is_lost import holding_events
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import run
 
+READY = Condition("Ready", True, "Done")
 RETRY_LATER = faults.status_answer(504, "Timeout", "try again", retry_after=1)
 
 
@@ -156,6 +159,7 @@ async def test_deleted_or_recreated_object(shop, status):
         ("a", lambda obj: obj | {"spec": {}}, "status", ValueError, "cannot change spec"),
         ("a", lambda obj: obj.update(spec=obj) or obj, "", ValueError, "circular"),
         ("a", lambda obj: obj["typo"], "", KeyError, "typo"),
+        ("a", lambda obj: obj | {"status": {"conditions": [READY]}}, "status", TypeError, "pass it to patch_status"),
         ("a", dict, "scale", ValueError, "subresource must be"),
         ("", dict, "", ValueError, "empty"),
         ("shop/a", dict, "", ValueError, "not a valid object name"),
@@ -206,6 +210,84 @@ async def test_fight_is_detected(shop, caplog):
         await asyncio.sleep(30)
     assert len(writes(shop)) < 20
     assert any("spec.size" in line for line in warnings(caplog))
+
+
+@pytest.mark.parametrize("subresource", ["", "status"])
+async def test_fight_over_another_object_is_detected(shop, caplog, subresource):
+    """When another client keeps reverting an edit of another object or its status, the controller should back off."""
+    part = subresource or "spec"
+    shop.create(WEBSITES, website("b"))
+
+    def revert():
+        shop.patch(WEBSITES, "b", {part: {"size": 1}}, namespace="shop")
+        touch(shop, WEBSITES, "a")
+
+    async def reconcile(site, context):
+        if site.name == "a":
+            await context.edit(WEBSITES, "b", lambda obj: obj | {part: {"size": 2}}, subresource=subresource)
+
+    after_writes(shop, revert)
+    async with operating(shop, reconcile):
+        await asyncio.sleep(30)
+    assert len(writes(shop)) < 20
+    assert any(f"{part}.size" in line for line in warnings(caplog))
+
+
+async def test_lease_is_lost_during_the_read(shop):
+    """When the Lease is lost during an edit's read, neither that edit nor a later one should be written."""
+    shop.faults.add(match("get", CONFIG_MAPS), faults.Delay(20))
+    errors = []
+
+    async def reconcile(_, context):
+        shop.patch(LEASES, "websites", {"spec": {"holderIdentity": "other"}}, namespace="default")
+        for _attempt in range(2):
+            try:
+                await editing()(context)
+            except (asyncio.CancelledError, NotLeaderError) as error:
+                errors.append(type(error))
+
+    with pytest.raises(NotLeaderError):
+        async with operating(shop, reconcile, manager={"leader_election": True}):
+            await asyncio.sleep(60)
+    assert errors == [asyncio.CancelledError, NotLeaderError]
+    assert data(shop) == {"a": "b"}
+
+
+async def test_next_reconcile_waits_for_the_cache(shop):
+    """When the cache lags behind an edit, the next reconcile should start only once it can see that edit."""
+    flowing = holding_events(shop)
+    seen = []
+
+    async def reconcile(site, context):
+        seen.append("edited" in site["spec"])
+        await context.edit(WEBSITES, "a", lambda obj: obj | {"spec": {"edited": True}})
+
+    async with operating(shop, reconcile) as (_, controller):
+        await asyncio.sleep(1)
+        controller.add("shop/a")
+        await asyncio.sleep(5)
+        assert seen == [False]
+        flowing.set()
+        await asyncio.sleep(1)
+        assert seen[:2] == [False, True]
+
+
+@pytest.mark.parametrize(("subresource", "verb"), [("", "patch"), ("status", "patch_status")])
+async def test_metrics(shop, subresource, verb):
+    """When an edit conflicts, succeeds and is then repeated, it should count as refused, sent and skipped once each."""
+    registry = CollectorRegistry()
+    before_writes(shop, lambda: touch(shop, WEBSITES, "a"))
+
+    async def act(context):
+        fields = {subresource or "spec": {"size": 7}}
+        await context.edit(WEBSITES, "a", lambda obj: obj | fields, subresource=subresource)
+
+    async with stepping(shop, manager={"options": InformerOptions(registry=registry)}) as step:
+        await step(act)
+        await step(act)
+    samples = [one for family in registry.collect() for one in family.samples if one.name == "informer_writes_total"]
+    counts = {(one.labels["verb"], one.labels["outcome"]): one.value for one in samples if one.value}
+    assert counts == {(verb, "refused"): 1, (verb, "sent"): 1, (verb, "skipped"): 1}
 
 
 async def test_deleted_owner_is_not_written(shop):
