@@ -11,7 +11,7 @@ import eviction
 from informer import ApiError
 from informer.controller import Condition
 from informer.resources import POD_DISRUPTION_BUDGETS, PODS
-from tests.controller.operating import NODES, WEBSITES, website
+from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, once, website
 from tests.controller.writes.concurrent_edits import INITIAL, site_model
 from tests.controller.writes.test_instances import replaced, warnings
 from tests.models.reading import REQUIRED, each_library, make
@@ -173,3 +173,21 @@ async def test_clearing_a_condition_that_was_just_set(server, way):
             await context.patch_status({"conditions": None})
 
     assert ("conditions" in (await reconciled(server, Site, INITIAL, act, INITIAL))["status"]) == (way == "instance")
+
+
+async def test_warning_does_not_change_later_keys(server, caplog):
+    """When a newer state is read only for the warning, its spelling of a key should not reach a later write."""
+    spec = make("attrs", pod_cidr=(str, ""))
+    server.add_resource(NODES)
+    server.create(NODES, {"metadata": {"name": "n"}, "spec": {}})
+    server.create(WEBSITES, website())
+
+    async def act(_, context):
+        node = await context.get(NODES, "n", model=make("attrs", spec=(spec, REQUIRED)))
+        server.patch(NODES, "n", {"spec": {"podCIDR": "a"}})
+        await context.get(NODES, "n")
+        await context.patch_object(NODES, "n", {"spec": node.spec})
+        return await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": spec(pod_cidr="b")})
+
+    assert (await once(server, act))["data"] == {"podCidr": "b"}
+    assert "is not sent" in caplog.text

@@ -8,7 +8,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Any
 
 from attrs import frozen
@@ -20,7 +19,7 @@ from informer.controller.writes.noop import merge_patch
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
-from informer.models.reader import Reader, UnfitError
+from informer.models.reader import UnfitError, trial_reader
 
 _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
 
@@ -63,7 +62,7 @@ class Change:
         patch = merge_patch.difference(stored, edited)
         if patch and self.model is not None:
             try:
-                _trial_reader(resource, self.model).read(KubeObject.parse(canonical_json(edited)))
+                trial_reader(resource, self.model).read(KubeObject.parse(canonical_json(edited)))
             except UnfitError as error:
                 raise ValueError(f"this edit would make {resource} {obj.key} invalid: {error}") from None
         fix_micro_times(resource, patch)
@@ -77,9 +76,3 @@ class Change:
                 " return its argument even if it was changed in place or not at all"
             )
         return changed
-
-
-@lru_cache(64)
-def _trial_reader(resource: Resource, model: type) -> Reader[Any]:
-    """Return a reader for unsent objects. The usual one would learn a wrongly guessed key, and pass it to later writes."""
-    return Reader(model, resource)
