@@ -27,9 +27,10 @@ SINCE = "example.test/drain-since"
 TIMEOUT = 3600  # seconds
 
 
-def drain_since(node: KubeObject) -> str | None:
-    """Return when the drain was requested, or None if it was not."""
-    return node.metadata.annotations.get(SINCE)
+def request_and_cordon(node: KubeObject) -> object:
+    """Return the parts of a node whose change starts a reconcile."""
+    is_cordoned = node.get("spec", {}).get("unschedulable")
+    return node.metadata.annotations.get(SINCE), is_cordoned
 
 
 async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
@@ -42,7 +43,7 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
     async def reconcile(node: KubeObject, context: Context) -> Requeue:
         conditions = node.get("status", {}).get("conditions", ())
         before = next((one for one in conditions if one["type"] == "Drained"), None)
-        since = drain_since(node)
+        since = node.metadata.annotations.get(SINCE)
         if since is None:
             drainer.forget(node.name)
             if before:
@@ -65,9 +66,8 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
 
     async with manager:
         nodes = manager.factory.informer(NODES)
-        # Of all changes to a node, only a change of the annotation starts a reconcile.
         # The Drainer adds the node to the work queue whenever its drain can continue.
-        controller = manager.controller(nodes, reconcile, changed=drain_since)
+        controller = manager.controller(nodes, reconcile, changed=request_and_cordon)
         drainer = Drainer(manager.factory, wake=controller.add, metrics=metrics)
         await manager.run()
 

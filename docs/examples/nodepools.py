@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from attrs import frozen
+from attrs import field, frozen, validators
 
 from eviction import Deadline, Drainer, Requeue
 from informer import KubeObject, Metadata, NotFoundError, QuarantinedError, Resource
@@ -31,6 +31,7 @@ SINCE = "example.test/retiring-since"
 KEEP_CORDON = "example.test/cordoned-before-retiring"
 PROGRESS = "example.test/drain"
 LAST_CHANCE = timedelta(minutes=5)
+NOT_NEGATIVE = validators.ge(timedelta(0))
 
 
 @frozen
@@ -38,8 +39,10 @@ class Spec:
     """The fields of a NodePool that must be valid. A timeout of zero means no limit."""
 
     replicas: int | None = None
-    node_drain_timeout: timedelta = timedelta(0)
-    node_volume_detach_timeout: timedelta = timedelta(0)
+    node_drain_timeout: timedelta = field(default=timedelta(0), validator=NOT_NEGATIVE)
+    node_volume_detach_timeout: timedelta = field(
+        default=timedelta(0), validator=NOT_NEGATIVE
+    )
 
 
 @frozen

@@ -1,8 +1,9 @@
 """A controller without a Manager that drains the nodes of terminating NodePools.
 
 It evicts pods until the NodePool's `nodeDrainTimeout` has passed since its deletion.
-The nodes of an invalid or known-bad NodePool are left alone. Another controller must
-hold each NodePool with a finalizer, and remove its machines.
+The nodes of an invalid or known-bad NodePool are left alone. An unmanaged pod or an
+`emptyDir` volume stops its node's drain, unless you let `pods_to_evict` accept it.
+Another controller must hold each NodePool with a finalizer, and remove its machines.
 
 Call `run` with a client from `informer.connect()`. It needs the RBAC permissions `list`
 and `watch` on NodePools, nodes and pods, `patch` on nodes, and `create` on
@@ -42,13 +43,13 @@ async def one_pass(
     pools: Lister[NodePool], nodes: Lister[KubeObject], drain: Drain
 ) -> Requeue:
     results = PassResults(floor=1.0, clock=asyncio.get_running_loop().time)
-    for pool in pools.list():  # omits the quarantined NodePools
-        if not pool.metadata.deletion_timestamp:
-            continue
-        # The server has stored the start, so a restart does not move the deadline.
-        started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
-        for node in nodes.list(label_selector=f"{POOL}={pool.metadata.name}"):
-            with results.collect(node.name) as report:  # an error stops only this node
+    valid_pools = {pool.metadata.name: pool for pool in pools.list()}
+    for node in nodes.list():
+        with results.collect(node.name) as report:  # an error stops only this node
+            pool = valid_pools.get(node.metadata.labels[POOL])
+            if pool and pool.metadata.deletion_timestamp:
+                # The server stores the start, so a restart does not move the deadline.
+                started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
                 timeout = pool.spec.node_drain_timeout
                 deadline = Deadline.since(started_at, timeout, now=datetime.now(UTC))
                 report(await drain(node, deadline))
@@ -59,12 +60,10 @@ async def one_pass(
 
 
 async def run(api: informer.CallsApi, namespace: str, known_bad: set[str]) -> None:
-    source = informer.DegradedListerWatcher(
-        ApiListerWatcher(api, NODEPOOLS, namespace=namespace),
-        model=NodePool,
-        checks=[informer.checks.known_bad(known_bad)],
-    )
-    pools = SharedInformer(source)
+    source = ApiListerWatcher(api, NODEPOOLS, namespace=namespace)
+    checks = [informer.checks.known_bad(known_bad)]
+    degraded = informer.DegradedListerWatcher(source, model=NodePool, checks=checks)
+    pools = SharedInformer(degraded)
     nodes = SharedInformer(ApiListerWatcher(api, NODES, label_selector=POOL))
     pods = SharedInformer(ApiListerWatcher(api, PODS))
     by_node = pods.add_index("node", lambda pod: [pod["spec"].get("nodeName", "")])

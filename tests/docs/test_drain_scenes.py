@@ -16,7 +16,7 @@ from informer import Resource, checks
 from informer.resources import NODES, PODS
 from informer.testing import now
 from tests.docs.pages import load
-from tests.docs.scenes import Change, Example
+from tests.docs.scenes import Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.test_examples import use_virtual_clocks
 
@@ -233,11 +233,35 @@ class TestDrainer(Draining):
         return any(one["status"] == "True" for one in self.conditions(node))
 
 
+class UncordonedByHand(TestDrainer):
+    """An administrator uncordons the drained node without removing its annotation, and a pod arrives."""
+
+    nodes = ("n0",)
+
+    async def story(self):
+        await asyncio.sleep(20)
+        self.server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
+        self.server.pod("n0", "late")
+
+    def check_safe(self):
+        assert self.server.on("n1") == ["web-1"]  # n0's condition is wrong until the operator has seen the change
+
+    def check_done(self):
+        super().check_safe()
+        super().check_done()
+
+
+async def test_drainer_notices_an_uncordon(tmp_path):
+    """When a node that is called drained is uncordoned and gets a pod, it should be drained again."""
+    await Stage(UncordonedByHand(), Scene("no other fault"), tmp_path / "scene").play()
+
+
 class TestMaintenance(Draining):
     program = "examples/maintenance.py"
     resources = (MAINTENANCES,)
     checks = POD_CHECKS
     typos = (POD_TYPO, Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "1"}}))
+    was_cordoned = False
 
     def arrange(self):
         super().arrange()
@@ -252,6 +276,11 @@ class TestMaintenance(Draining):
 
     def is_called_drained(self, node):
         return self.annotations(node).get("example.test/maintenance") == "drained"
+
+    def check_safe(self):
+        super().check_safe()
+        assert self.server.cordoned("n0") or not self.was_cordoned, "n0 was released during its Maintenance"
+        self.was_cordoned = self.server.cordoned("n0")
 
 
 class TestNodePools(Draining):
@@ -306,6 +335,34 @@ class TestNodePoolsAfterDowntime(TestNodePools):
         for node in self.nodes:
             annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
             self.server.patch(NODES, node, {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
+
+
+class BlockedWithoutLimit(TestNodePools):
+    """The drain of n0 began an hour ago without a limit, and a PDB still blocks it."""
+
+    nodes = ("n0",)
+    detaches_after = None
+
+    def arrange(self):
+        super().arrange()
+        self.server.budget("db", 0)
+        self.server.patch(NODEPOOLS, "n0", {"spec": {"nodeDrainTimeout": "0s"}})
+        annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
+        self.server.patch(NODES, "n0", {"metadata": {"annotations": annotations}})
+
+    def check_others(self):
+        assert not self.off
+
+    def check_done(self):
+        assert "disruption budget" in self.annotations("n0")["example.test/drain"]
+
+
+@pytest.mark.parametrize("field", ["nodeDrainTimeout", "nodeVolumeDetachTimeout"])
+async def test_negative_timeout_switches_nothing_off(field, tmp_path):
+    """When a NodePool gets a negative timeout, it should be quarantined, and its blocked machine should stay on."""
+    typo = Change(NODEPOOLS, "default/n0", {"spec": {field: "-1s"}})
+    scene = Scene("a negative timeout", change=typo, lasting=True, explanation="default/n0 cannot be read")
+    await Stage(BlockedWithoutLimit(), scene, tmp_path / "scene").play()
 
 
 class CalledOff:

@@ -31,6 +31,32 @@ class TestReadme(Example):
         assert "valid: ['a', 'b']" in self.output
 
 
+class TestIndexes(Example):
+    program = "informer: index_pods"
+    resources = (PODS,)
+    checks = ((PODS, duration("metadata.annotations.ttl")),)
+    typos = (Change(PODS, "shop/a", {"metadata": {"annotations": {"ttl": "1"}}}),)
+    omissions = (Change(PODS, "shop/a", {"spec": {"nodeName": None}}),)
+
+    def arrange(self):
+        for name in "ab":
+            self.server.create(PODS, named(f"shop/{name}") | {"spec": {"nodeName": f"node-{name}"}})
+
+    async def run(self):
+        async with InformerFactory(self.api) as factory:
+            self.pods = factory.informer(PODS)
+            self.by_node, _ = self.names["index_pods"](self.pods)
+            await factory.stopped()
+
+    def check_others(self):
+        assert self.pods.health.state == "live"
+        assert [pod.name for pod in self.by_node["node-b"]] == ["b"]
+
+    def check_done(self):
+        self.check_others()
+        assert [pod.name for pod in self.by_node["" if self.changed in self.omissions else "node-a"]] == ["a"]
+
+
 class TestFollowNamespaces(Example):
     """`team-a` is watched from the start, `team-b` must be added, and `gone` must be removed."""
 

@@ -11,7 +11,7 @@ from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, DEPLOYMENTS, EVENTS, 
 from informer.testing import now
 from tests.controller.managing import Calls, named
 from tests.controller.operating import WEBSITES
-from tests.docs.pages import blocks
+from tests.docs.pages import blocks, load
 from tests.docs.recipes import user
 from tests.docs.scenes import Change, Operator
 
@@ -288,6 +288,10 @@ class TestThemes(Websites):
         for name in "ab":
             self.server.create(CONFIG_MAPS, named(f"shop/{name}") | {"data": {"colour": "black"}})
 
+    async def story(self):
+        await asyncio.sleep(10)
+        self.server.patch(CONFIG_MAPS, "b", {"data": {"colour": "red"}}, namespace="shop")
+
     def check_safe(self):
         assert "ThemeMissing" not in str(self.server.objects(WEBSITES))
 
@@ -328,6 +332,11 @@ class TestPeriodicCheck(Websites):
         assert self.site(name)["status"]["conditions"][0]["status"] == str(self.domain(name) != "new.test")
 
 
+async def test_malformed_domain_does_not_resolve():
+    """When a domain cannot even be encoded for a DNS query, it should count as one that does not resolve."""
+    assert await load("howto/operators: check_domains")["resolves"]("a..test") is False
+
+
 class TestExpiry(Websites):
     program = "howto/operators: expire_previews"
     omissions = (NO_SPEC, Change(WEBSITES, "shop/a", {"spec": {"lifetime": None}}))
@@ -357,7 +366,12 @@ class TestBackgroundLoops(Websites):
 
     def arrange(self):
         super().arrange()
+        self.server.create(WEBSITES, named("shop/closed"))
         self.running = []
+
+    async def story(self):
+        await asyncio.sleep(10)
+        self.server.delete(WEBSITES, "closed", namespace="shop")
 
     async def follow(self, key):
         self.running.append(key)
@@ -371,11 +385,16 @@ class TestBackgroundLoops(Websites):
 
     def check_site(self, name):
         assert self.running.count(f"shop/{name}") == 1
+        assert "shop/closed" not in self.running
 
 
 class TestListOfDomains(Websites):
     program = "howto/operators: list_domains"
     was_published = False
+
+    def arrange(self):
+        super().arrange()
+        self.server.create(WEBSITES, named("shop/closed") | {"spec": self.spec("closed")})
 
     def register(self, manager):
         self.names["list_domains"](manager, manager.factory.informer(WEBSITES))
@@ -383,6 +402,7 @@ class TestListOfDomains(Websites):
     async def story(self):
         await asyncio.sleep(10)
         self.server.patch(WEBSITES, "b", {"spec": {"domain": "moved.test"}}, namespace="shop")
+        self.server.delete(WEBSITES, "closed", namespace="shop")
 
     def published(self):
         return {domain for one in self.server.objects(CONFIG_MAPS) for domain in one["data"]["all"].split()}

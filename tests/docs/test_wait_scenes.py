@@ -50,6 +50,12 @@ class TestRolloutOperator(Operator):
         for name in "ab":
             self.server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"image": "web:1"}})
 
+    async def story(self):
+        while "b" not in self.objects(DEPLOYMENTS):  # noqa: ASYNC110 - on virtual time
+            await asyncio.sleep(5)
+        status = dict.fromkeys(["observedGeneration", "replicas", "updatedReplicas", "availableReplicas"], 1)
+        self.server.patch(DEPLOYMENTS, "b", {"status": status}, namespace="shop")
+
     def reason(self, name):
         return self.objects(WEBSITES)[name]["status"]["conditions"][0]["reason"]
 
@@ -58,9 +64,9 @@ class TestRolloutOperator(Operator):
             assert deployment["spec"]["template"]["spec"]["containers"][0]["image"] == "web:1"
 
     def check_others(self):
-        assert self.reason("b") == "RollingOut"
+        assert self.reason("b") == "RolledOut"
 
     def check_done(self):
-        assert [self.reason(name) for name in self.objects(DEPLOYMENTS)] == ["RollingOut"] * 2
+        assert [self.reason(name) for name in sorted(self.objects(DEPLOYMENTS))] == ["RollingOut", "RolledOut"]
         if self.changed in self.edits:
             assert self.objects(DEPLOYMENTS)["a"]["spec"]["replicas"] == 3

@@ -52,6 +52,21 @@ async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptur
     assert "late: timed out with 1 pods" in caplog.messages
 
 
+async def test_all_nodes_are_cordoned_first_whatever_a_pool_is_called() -> None:
+    """When several NodePools are terminating, and one has a name that is too long for a label, the example should cordon
+    the nodes of all the others, and only then evict their pods.
+    """
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        FakeEvictions(server)
+        server.create(NODEPOOLS, {"metadata": {"name": "a" * 64, "finalizers": ["example.test/hold"]}, "spec": {}})
+        server.delete(NODEPOOLS, "a" * 64)
+        add_pool(server, "blue", "0s")
+        add_pool(server, "green", "0s")
+        async with running(example("teardown").run(api, "default", set())):
+            await asyncio.sleep(5)
+        assert [request.plural for request in server.requests if request.name] == ["nodes", "nodes", "pods", "pods"]
+
+
 class TestTeardown(Example):
     program = "examples/teardown.py"
     resources = (NODEPOOLS, NODES, PODS, BUDGETS)
