@@ -18,7 +18,8 @@ from tests.docs.pages import program
 
 async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> None:
     """When a pod fails or the desired pod count is lowered, the example controller in docs/howto/create.md should
-    converge on the desired count. A lost response to a pod creation should not cause a duplicate pod.
+    converge on the desired count. A lost response to a pod creation should not cause a duplicate pod, and a negative
+    count should delete nothing.
     """
     add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
     async with FakeApiServer([WEBSITES, PODS, EVENTS]) as server:
@@ -40,6 +41,10 @@ async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> Non
             server.patch(WEBSITES, "a", {"spec": {"workers": 1}}, namespace="shop")
             await asyncio.sleep(5)
             assert len(names()) == 1
+            server.patch(WEBSITES, "a", {"spec": {"workers": -1}}, namespace="shop")
+            await asyncio.sleep(5)
+            assert len(names()) == 1
+    assert "must not be negative" in caplog.text
     assert "keeps repeating" not in caplog.text
 
 
