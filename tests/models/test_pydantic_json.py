@@ -258,12 +258,14 @@ async def test_default_that_a_validator_fills_in_is_written(server):
         (Duration | bool, False, False),
         (Duration | list[int], [1], [1]),
         (Duration | int, Duration.parse("5s"), "5s"),
+        (Duration | int | None, 5, 5),
+        (Duration | int | str, 5, "5"),
         (Duration, 0, "0"),
         (Quantity | int, 5, "5"),
     ],
 )
 async def test_later_type_of_a_union_with_a_leaf(server, hint, value, stored):
-    """When a value cannot be the `Duration` or `Quantity` that its union starts with, it should keep its JSON type."""
+    """When a union that starts with `Duration` or `Quantity` cannot read a value as a string, it should keep its type."""
     spec = pydantic.create_model("Spec", value=(hint, ...))
     assert await written_back(server, spec, {"value": "1m"}, lambda spec: setattr(spec, "value", value)) == {
         "value": stored
