@@ -189,7 +189,7 @@ def test_alerts_name_only_existing_refusal_kinds(result: str) -> None:
 
 
 def test_documented_stale_threshold_matches_the_informer() -> None:
-    """When the alert rules, metrics.md and the dashboard give a threshold for a stale informer, all three should use
+    """When the alert rules, limits.md and the dashboard give a threshold for a stale informer, all three should use
     the number from the code: the maximum lifetime of a watch with default options.
     """
     from informer import InformerOptions
@@ -197,7 +197,7 @@ def test_documented_stale_threshold_matches_the_informer() -> None:
 
     stale = f"{2 * InformerOptions().watch_timeout + WATCH_GRACE:g}"
     assert f"informer_seconds_since_contact > {stale}" in ALERTS.read_text()
-    assert f"beyond {stale} s" in (DOCS / "metrics.md").read_text()
+    assert f"{stale} s" in (DOCS / "limits.md").read_text()
     assert f"Beyond {stale} s" in DASHBOARD.read_text()
 
 
