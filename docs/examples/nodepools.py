@@ -9,7 +9,8 @@ timeouts, for example because of a PDB. It stays on if the node cannot be read, 
 the drain has failed. The annotation `example.test/drain` then says why.
 
 In addition to the RBAC permissions for a drain, the operator needs to `get`, `list` and
-`watch` NodePools and to `delete` nodes.
+`watch` NodePools and to `delete` nodes. Unlike a drain, it also has to `list`
+VolumeAttachments. If that fails, it logs the error, and a drained machine stays on.
 """
 
 from __future__ import annotations
@@ -21,9 +22,19 @@ from typing import Any
 from attrs import field, frozen, validators
 
 from eviction import Deadline, Drainer, Requeue
-from informer import KubeObject, Metadata, NotFoundError, QuarantinedError, Resource
+from informer import (
+    ApiListerWatcher,
+    CallsApi,
+    Item,
+    KubeObject,
+    ListOptions,
+    Metadata,
+    NotFoundError,
+    QuarantinedError,
+    Resource,
+)
 from informer.controller import Context, Manager
-from informer.resources import NODES
+from informer.resources import NODES, VOLUME_ATTACHMENTS
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 POOL = "hypershift.openshift.io/nodePool"
@@ -88,6 +99,18 @@ def deadline_for(node: KubeObject, spec: Spec, resumed_at: datetime) -> Deadline
     return Deadline.since(started_at, max(limit, last_chance_ends_at - started_at))
 
 
+async def is_detaching(api: CallsApi, node: KubeObject) -> bool:
+    """Return whether a volume has left the node's status, but is still attached."""
+    page = await ApiListerWatcher(api, VOLUME_ATTACHMENTS).list(ListOptions(limit=None))
+    attached = sum(
+        item.object.get("status", {}).get("attached", True)
+        for item in page.items
+        if isinstance(item, Item) and item.object["spec"]["nodeName"] == node.name
+    )
+    staying = node.get("status", {}).get("volumesAttached") or ()  # those of DaemonSets
+    return bool(attached > len(staying))
+
+
 async def run(
     manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]
 ) -> None:
@@ -127,6 +150,11 @@ async def run(
             if not deadline.expired:
                 resumed[name] = resumed_at
                 return deadline.clamp(progress.requeue)
+        elif not progress.volumes:  # otherwise, the drain has given up on them
+            # A drain that cannot list VolumeAttachments is done once detaching begins.
+            current = await context.get(NODES, name)
+            if await is_detaching(manager.api, current or node):
+                return Requeue.after(5)  # the next step looks for volumes again
 
         # The next step cannot be undone, so check that the cache was not outdated.
         pool = await context.get(

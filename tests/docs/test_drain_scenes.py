@@ -309,11 +309,7 @@ class TestNodePools(Draining):
     async def switch_off(self, node):
         self.off.add(node)
         self.lost += self.server.on(node)
-        # A drain does not need VolumeAttachments. Without them, a volume counts as detached once it is unmounted.
-        statuses = {one.status for one in self.server.requests if one.plural == "volumeattachments"}
-        is_mounted = self.server.get(NODES, node).get("status", {}).get("volumesAttached")
-        if is_mounted or statuses.isdisjoint({403, 404}):
-            self.lost += [f"volume {volume}" for volume, host in self.server.attached.items() if host == node]
+        self.lost += [f"volume {volume}" for volume, host in self.server.attached.items() if host == node]
 
     def is_called_drained(self, node):
         return node not in self.objects(NODES)
@@ -335,6 +331,22 @@ class TestNodePoolsAfterDowntime(TestNodePools):
         for node in self.nodes:
             annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
             self.server.patch(NODES, node, {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
+
+
+class WithDaemonSetVolume(TestNodePools):
+    """A pod that stays on n0 has a volume, which never detaches."""
+
+    def arrange(self):
+        super().arrange()
+        self.agent = self.server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
+
+    def check_safe(self):
+        assert {*self.lost} <= {self.agent, f"volume {self.agent}"}
+
+
+async def test_volume_of_a_daemonset_keeps_no_machine_on(tmp_path):
+    """When only the volume of a DaemonSet's pod is still attached, it should switch off the machine."""
+    await Stage(WithDaemonSetVolume(), Scene("no fault"), tmp_path / "scene").play()
 
 
 class BlockedWithoutLimit(TestNodePools):
