@@ -82,3 +82,12 @@ def _cheap_collections() -> None:
     """Many tests collect garbage, to see what is left; what was there before, above all imported modules, is left out of it."""
     gc.collect()
     gc.freeze()
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Count the programs that have passed their scenes. With xdist, only the top conftest.py can do so."""
+    reports = terminalreporter.getreports("passed")
+    played = [value for report in reports for name, value in report.user_properties if name == "scenes"]
+    if played:
+        programs, counts = zip(*played, strict=True)
+        terminalreporter.write_line(f"{len(set(programs))} programs of the manual passed {sum(counts)} scenes")

@@ -3,7 +3,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -23,12 +22,3 @@ def _examples(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.syspath_prepend(DOCS / "examples")
     yield
     sys.modules.pop("tutorial", None)
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Count the programs that have passed their scenes."""
-    reports = terminalreporter.getreports("passed")
-    played = [value for report in reports for name, value in report.user_properties if name == "scenes"]
-    if played:
-        programs, counts = zip(*played, strict=True)
-        terminalreporter.write_line(f"{len(set(programs))} programs of the manual passed {sum(counts)} scenes")
