@@ -9,6 +9,7 @@ import pytest
 import eviction
 from informer import InformerOptions, blocking
 from informer.resources import CONFIG_MAPS, NODES
+from tests.clients import needs_official
 from tests.docs.scenes import Change, Example
 from tests.eviction.drains.simulation import Simulation
 
@@ -62,6 +63,7 @@ class TestDrainOrUndo(Example):
             assert f"patch node {node}" in "".join(self.output)
 
 
+@needs_official
 class TestElection(Example):
     program = "blocking: end_election"
     resources = (CONFIG_MAPS,)
