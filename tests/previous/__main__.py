@@ -3,7 +3,7 @@
 1. `check_out` extracts the release from Git.
 2. `pruning` removes the tests that depend on internals.
 3. The release's packages are replaced by those of the working tree.
-4. pytest runs there with the plugin `selection`, and with the arguments of this program.
+4. pytest runs there with the plugins `selection` and `sampling`, and with the arguments of this program.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def main(arguments: list[str]) -> int:
         for package in PACKAGES:
             shutil.rmtree(checkout / package)
             shutil.copytree(ROOT / package, checkout / package)
-        for name in ("selection.py", "release.toml"):
-            shutil.copy(HERE / name, checkout)
-        pytest = [sys.executable, "-m", "pytest", "-p", "selection", *arguments]
+        for file in (HERE / "selection.py", HERE / "release.toml", ROOT / "tests/docs/sampling.py"):
+            shutil.copy(file, checkout)
+        pytest = [sys.executable, "-m", "pytest", "-p", "selection", "-p", "sampling", *arguments]
         return subprocess.run(pytest, cwd=checkout, check=False).returncode
 
 
