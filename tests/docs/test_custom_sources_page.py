@@ -95,6 +95,26 @@ async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
         assert ([*hosts.lister], deleted, inventory.snapshots) == (["c"], [("a", 22), ("b", 22)], 1)
 
 
+async def test_whole_list_recipes_keep_the_rows_apart() -> None:
+    """When the recipes of "Act on a whole list" read from `hosts_source`, they should return one entry for each row,
+    and keep the entry of a quarantined row but not that of a deleted one.
+    """
+    recipes, inventory = program("degraded-mode", "stop_if_incomplete"), Inventory()
+    for name in "abc":
+        inventory.write(name, spec={"host": name})
+    source = program(PAGE, "hosts_source")["hosts_source"](inventory)
+    async with SharedInformer(DegradedListerWatcher(source, model=recipes["Route"])) as hosts:
+        await hosts.wait_for_sync(timeout=5)
+        published = recipes["stop_if_incomplete"](hosts.lister)
+        assert sorted(published.values()) == ["a", "b", "c"]
+
+        inventory.write("a", spec={"hots": "a"})
+        inventory.write("b", gone=True)
+        await asyncio.sleep(5)
+        assert sorted(recipes["keep_published"](hosts.lister, published).values()) == ["a", "c"]
+        assert sorted(recipes["use_last_valid"](hosts.lister).values()) == ["a", "c"]
+
+
 def test_documented_unit_test_passes() -> None:
     """When the example unit test in docs/custom-sources.md is run, it should pass without an API server."""
     program(PAGE, "test_a_known_bad_host_returns")["test_a_known_bad_host_returns"]()

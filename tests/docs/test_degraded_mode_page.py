@@ -15,8 +15,9 @@ from informer import (
     SharedInformer,
     checks,
 )
+from informer.controller import Manager
 from informer.resources import CONFIG_MAPS
-from informer.testing import FakeApiServer, FakeListerWatcher
+from informer.testing import FakeApiServer, FakeDeployment, FakeListerWatcher
 from tests.docs.pages import blocks, program
 from tests.docs.scenes import Change, Example, Operator
 
@@ -130,6 +131,46 @@ async def test_three_choices_before_and_after_a_restart() -> None:
         source.create("typo", {})
         await asyncio.sleep(1)
         assert tables(routes.lister) == (one, one)
+
+
+async def test_a_handler_misses_the_deletion_of_a_route_that_was_never_valid() -> None:
+    """When a published Route is invalid at a restart and is then deleted, `keep_published` should drop it if a
+    singleton or a timer calls the function. A handler is not called, as the page warns.
+    """
+    names = program(PAGE, "stop_if_incomplete")
+
+    async def run(manager: Manager) -> None:
+        def publish(caller: str) -> None:
+            tables[caller] = names["keep_published"](routes.lister, tables[caller])
+
+        async def singleton(_context) -> None:
+            publish("singleton")
+
+        async def timer() -> None:
+            while True:
+                publish("timer")
+                await asyncio.sleep(10)
+
+        async with manager:
+            routes = manager.factory.informer(ROUTES, model=names["Route"])
+            routes.add_handler(on_change=lambda _change: publish("handler"))
+            manager.singleton(singleton).watches(routes)
+            manager.task(timer)
+            await manager.run()
+
+    async with FakeApiServer([ROUTES]) as server:
+        route = server.create(ROUTES, {"metadata": {"name": "typo", "namespace": "x"}, "spec": {"hots": "typo"}})
+        published = {route["metadata"]["uid"]: "typo"}
+        tables = dict.fromkeys(["handler", "singleton", "timer"], published)
+        deployment = FakeDeployment(server)
+        await deployment.start(run, [])
+        await asyncio.sleep(30)
+        assert tables == {"handler": published, "singleton": published, "timer": published}
+
+        server.delete(ROUTES, "typo", namespace="x")
+        await asyncio.sleep(30)
+        await deployment.stop()
+    assert tables == {"handler": published, "singleton": {}, "timer": {}}
 
 
 class TestKeepPublished(Operator):
