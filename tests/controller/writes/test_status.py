@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import attrs
 import msgspec
 import pytest
 
@@ -260,3 +261,35 @@ async def test_observed_generation_comes_from_the_patched_object(server):
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:
         assert (await step(reporting({}, READY)))["status"]["conditions"][-1]["observedGeneration"] == 2
+
+
+# ---------------------------------------------------------------------- a condition in place of the status
+
+FLAT = {"type": "Ready", "status": True, "reason": "Fine", "message": ""}
+
+
+@attrs.frozen
+class Summary(Condition):
+    url: str = "u"
+
+
+@pytest.mark.parametrize("further", [[], [Condition("Scaled", True, "Done")]])
+@pytest.mark.parametrize(
+    ("status", "fields", "count"),
+    [
+        (READY, FLAT, 1),
+        (Summary(**FLAT), FLAT | {"url": "u"}, 1),
+        (attrs.make_class("Condition", [*FLAT])(**FLAT), FLAT, 0),
+        (FLAT, FLAT, 0),
+    ],
+    ids=["Condition", "subclass", "own class", "dict"],
+)
+async def test_condition_as_the_status(server, caplog, status, fields, count, further):
+    """When a status looks like a condition, it should be written as it is, with one warning if it is a `Condition`."""
+    async with stepping(server) as step:
+        for _ in range(2):
+            await step(lambda context: context.patch_status(status, *further))
+    stored = status_of(server, WEBSITES)
+    assert [one["type"] for one in stored.pop("conditions", [])] == [one.type for one in further]
+    assert stored == fields
+    assert ["patch_status({}, condition)" in line for line in warnings(caplog)] == [True] * count
