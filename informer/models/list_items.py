@@ -84,6 +84,11 @@ def pair_items(new: Sequence[Any], old: Sequence[Any]) -> dict[int, int]:
     return pairs | {n: index_by_name[item[key]] for n, item in changed_new.items() if item[key] in index_by_name}
 
 
+def have_names(new: Sequence[Any], old: Sequence[Any]) -> bool:
+    """Return whether `pair_items` recognizes changed items by a field such as `name`, instead of guessing."""
+    return _identifying_key(new, old) is not None
+
+
 def _pair_equal(new: Sequence[Any], old: Sequence[Any], *, same_length: bool) -> tuple[dict[int, int], list[int]]:
     """Pair the unchanged items. Return the pairs, and the indexes of the old items that are left."""
     pairs = {}

@@ -22,8 +22,10 @@ from informer.codec.json_equality import canonical_json, same_json
 from informer.core.problems import Path, path_text
 from informer.models import write_back
 from informer.models.encoded import EncodedInstance
-from informer.models.list_items import pair_items, pair_with_stored
+from informer.models.list_items import have_names, pair_items, pair_with_stored
 from informer.models.write_back import Position, key_in
+
+_MAX_FIELDS_NAMED = 10
 
 
 @frozen
@@ -35,12 +37,14 @@ class Overlay:
         stored: The JSON from which the instance was read.
         guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
         warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
+        warn_of_inherited: Is called with the path of a list and the undeclared fields that an item gets by a guess.
     """
 
     read: dict[str, Any]
     stored: dict[str, Any]
     guess: Callable[[EncodedInstance, str, Path], str]
     warn_of_lost: Callable[[Path, str], None]
+    warn_of_inherited: Callable[[Path, str], None]
     _origins: dict[int, tuple[Any, Any]] = Factory(lambda self: _origins(self.read, self.stored), takes_self=True)
 
     def result(self, written: dict[str, Any]) -> dict[str, Any]:
@@ -109,12 +113,20 @@ class Overlay:
         ]
 
     def _pair_copies(self, at: Position, old: Sequence[tuple[Any, Any]]) -> dict[int, tuple[Any, Any]]:
-        """Return the old item that each item without an origin continues, by index. Warn if one may be unrecognized."""
+        """Return the old item that each item without an origin continues, by index. Warn if that may be wrong."""
         as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := self._origin_of(item))}
         # An item with an origin takes part as it was read. It then claims its own old item, however much it has changed.
-        pairs = pair_items([as_read.get(n, item) for n, item in enumerate(at.written)], [read for read, _ in old])
+        items = [as_read.get(n, item) for n, item in enumerate(at.written)]
+        old_items = [read for read, _ in old]
+        pairs = pair_items(items, old_items)
         continued = {*map(id, as_read.values())}
         copied_from = {n: old[m] for n, m in pairs.items() if n not in as_read and id(old[m][0]) not in continued}
+
+        if not have_names(items, old_items):
+            # A changed copy needs the undeclared fields and a new item must not get them, but the two look the same.
+            guesses = [(items[n], *pair) for n, pair in copied_from.items() if not same_json(items[n], pair[0])]
+            if inherited := {name for guess in guesses for name in self._inherited_fields(*guess)}:
+                self.warn_of_inherited(at.path, ", ".join(sorted(inherited)[:_MAX_FIELDS_NAMED]))
 
         new_items = [item for n, item in enumerate(at.written) if n not in as_read and n not in copied_from]
         continued.update(id(read) for read, _ in copied_from.values())
@@ -122,6 +134,22 @@ class Overlay:
         if new_items and (lost := _lost_fields(removed, new_items)):
             self.warn_of_lost(at.path, lost)
         return copied_from
+
+    def _inherited_fields(self, written: Any, read: Any, stored: Any) -> Iterator[str]:
+        """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
+        if not isinstance(written, dict) or self._origin_of(written):
+            return
+        at = Position((), written, read, stored)
+        if not write_back.is_comparable(at):
+            return  # it is written as a new object
+        _, written, read, _ = write_back.with_stored_map_keys(at)
+        declared = {key_in(read, stored, key) for key in read}
+        if isinstance(read, EncodedInstance):
+            declared.update(read.left_out)
+        yield from stored.keys() - declared - written.keys()
+        for key, value in written.items():
+            inner = self._inherited_fields(value, read.get(key), stored.get(key_in(written, stored, key)))
+            yield from (f"{key}.{name}" for name in inner)
 
 
 def _lost_fields(removed: Sequence[tuple[Any, Any]], new_items: Sequence[Any]) -> str:

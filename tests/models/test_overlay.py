@@ -193,3 +193,43 @@ async def test_renamed_typed_dict(server, caplog):
     assert stored == {"parts": [{"name": "b"}]}
     (warning,) = warnings(caplog)
     assert "replaces an item that has x," in warning
+
+
+Source = make("attrs", "Source", kind=(str, ""))
+Mount = make("attrs", "Mount", name=(str, ""), path=(str, ""), source=(Source | None, None))
+FIRST = {"name": "config", "path": "/a", "subPath": "a"}
+TLS = {"name": "tls", "path": "/tls"}
+SUB_PATH = {"subPath": "b"}
+SOURCE = {"source": {"kind": "git", "x": 1}}
+
+
+def renamed_in_place(mount):
+    mount.name, mount.path = TLS.values()
+    return mount
+
+
+@pytest.mark.parametrize(
+    ("fields", "replace", "expected", "inherited"),
+    [
+        pytest.param(SUB_PATH, lambda _: Mount(**TLS), SUB_PATH, "subPath", id="new instance"),
+        pytest.param(SUB_PATH, lambda _: TLS, SUB_PATH, "subPath", id="dict"),
+        pytest.param(SUB_PATH, lambda old: replaced(old, **TLS), SUB_PATH, "subPath", id="changed copy"),
+        pytest.param(SOURCE, lambda _: Mount(**TLS, source=Source(kind="git")), SOURCE, "source.x", id="new part"),
+        pytest.param(SOURCE, lambda old: replaced(old, **TLS), SOURCE, "", id="original part"),
+        pytest.param(SOURCE, lambda _: Mount(**TLS), {}, "", id="removed part"),
+        pytest.param(SUB_PATH, lambda _: TLS | {"subPath": "c"}, {"subPath": "c"}, "", id="dict with the field"),
+        pytest.param(SUB_PATH, lambda _: make("attrs", name=(str, "tls"), path=(str, "/tls"))(), {}, "", id="class"),
+        pytest.param(SUB_PATH, renamed_in_place, SUB_PATH, "", id="in place"),
+        pytest.param({}, lambda _: Mount(**TLS), {}, "", id="nothing undeclared"),
+    ],
+)
+async def test_guessed_item(server, caplog, fields, replace, expected, inherited):
+    """When an item of a list without unique names is replaced, it should warn of exactly the fields that are inherited."""
+
+    def change(spec):
+        spec.mounts = [replaced(spec.mounts[0]), replace(spec.mounts[1])]
+
+    mounts = [FIRST, {"name": "config", "path": "/b", **fields}]
+    stored = await edited(server, make("attrs", mounts=(list[Mount], REQUIRED)), {"mounts": mounts}, change)
+    assert stored == {"mounts": [FIRST, TLS | expected]}
+    assert [f"spec.mounts inherits {inherited}," in line for line in warnings(caplog)] == ([True] if inherited else [])

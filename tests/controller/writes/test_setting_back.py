@@ -46,6 +46,7 @@ async def test_warning_names_the_unsent_field_once(server, library, part, caplog
     assert (stored["size"], stored["weight"]) == (2, 3)
     (warning,) = warnings(caplog)
     assert f"{part}.size is not sent" in warning
+    assert "ignore this warning" in warning
 
 
 @pytest.mark.parametrize("shown_by", ["get", "response", "edit"])
