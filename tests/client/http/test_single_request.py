@@ -70,3 +70,17 @@ async def test_truncated_response_raises_api_error(status: int, text: str) -> No
         server.faults.add(match(), faults.Script(b'{"kind":"', End.DROP, status=status))
         with pytest.raises(ApiError, match=text):
             await request(api, "GET", PATH, timeout=10)
+
+
+@pytest.mark.parametrize("sensitive", [False, True])
+async def test_status_that_quotes_a_large_object(sensitive: bool) -> None:
+    """When a rejection quotes a large object, it should give the usual short error, without sensitive data."""
+    quoted = json.dumps(json.dumps({"data": {"a": "aHVudGVy" * 10_000}}))
+    message = f' "" is invalid: patch: Invalid value: {quoted}: strict decoding error: unknown field "typo"'
+    async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
+        server.faults.add(match(), faults.status_answer(422, "Invalid", message))
+        with pytest.raises(ApiError, match="not shown" if sensitive else 'unknown field "typo"') as raised:
+            await request(api, "GET", PATH, timeout=10, sensitive=sensitive)
+    assert raised.value.reason == "Invalid"
+    assert len(str(raised.value)) < 1500
+    assert ("aHVudGVy" in str(raised.value)) is not sensitive
