@@ -21,7 +21,7 @@ from informer.controller.writes.send.request import Request, patch_verb
 from informer.controller.writes.send.results import object_id
 from informer.controller.writes.verb import Attempt, Base
 from informer.controller.writes.verbs.patch import MergePatch
-from informer.controller.writes.verbs.status import ReadingStatusPatch
+from informer.controller.writes.verbs.status import PATCH_WITHOUT_SUBRESOURCE, ReadingStatusPatch
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
@@ -74,7 +74,8 @@ class Edit(MergePatch):
         if ignored:
             raise ValueError(
                 f"this edit cannot change {min(ignored)}; change the status in an edit with"
-                ' subresource="status", and everything else in an edit without it'
+                ' subresource="status", and everything else in an edit without it.'
+                f" If the CRD has no status subresource, {PATCH_WITHOUT_SUBRESOURCE}"
             )
 
     async def detect_noop(self, attempt: Attempt) -> KubeObject | None:

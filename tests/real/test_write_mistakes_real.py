@@ -1,0 +1,128 @@
+"""Writes that are outdated, rejected or ambiguous. Those that need no schema also run on the fake server."""
+
+from __future__ import annotations
+
+import uuid
+
+import pytest
+
+from informer import ApiError, Resource
+from informer.controller import Condition
+from informer.resources import CONFIG_MAPS, SECRETS
+from informer.testing import FakeApiServer
+from tests.controller.writes.stepping import warnings
+from tests.crds import crd
+from tests.models.reading import REQUIRED, make
+from tests.real.clusters import CRDS
+from tests.real.test_writes_real import OWNERS, Place, during_a_run
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+ROLES = Resource("rbac.authorization.k8s.io", "v1", "roles", kind="Role")
+on_both_servers = pytest.mark.parametrize("context", ["real", "fake"], indirect=True)
+
+
+@pytest.fixture
+async def context(request, core):
+    """Yield the context of a running reconcile, by default on the real server."""
+    if getattr(request, "param", "real") == "real":
+        place = Place(core, await core.namespace())
+        await place.create(OWNERS, "a", spec={})
+        async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+            yield context
+    else:
+        async with (
+            FakeApiServer([OWNERS, ROLES, SECRETS, CRDS], install_crds=True) as server,
+            server.api_client() as api,
+        ):
+            server.create(OWNERS, {"metadata": {"name": "a"}, "spec": {}})
+            async with during_a_run(api, OWNERS, "default") as (context, _):
+                yield context
+
+
+def new_resource():
+    return Resource(f"g{uuid.uuid4().hex[:10]}.kube-informer.test", "v1", "gadgets", kind="Gadget")
+
+
+@on_both_servers
+@pytest.mark.parametrize(("resource", "name"), [(SECRETS, "s"), (ROLES, "UID in precondition")], ids=["secret", "UID"])
+async def test_delete_with_a_version(context, resource, name):
+    """When a delete has a version, it should spare a changed or recreated object, and accept a missing one."""
+    body = {"metadata": {"name": name}}
+    first = await context.create(resource, body)
+    changed = await context.patch_object(resource, name, {"metadata": {"labels": {"a": "b"}}})
+    with pytest.raises(ApiError) as raised:
+        await context.delete(resource, name, resource_version=first.resource_version)
+    assert (raised.value.status, raised.value.reason) == (409, "Conflict")
+    assert await context.get(resource, name)
+
+    for _ in range(2):
+        await context.delete(resource, name, resource_version=changed.resource_version)
+        assert await context.get(resource, name) is None
+
+    await context.create(resource, body)
+    await context.delete(resource, name, uid=first.uid, resource_version=changed.resource_version)
+    with pytest.raises(ApiError, match="ResourceVersion in"):
+        await context.delete(resource, name, resource_version=changed.resource_version)
+    assert await context.get(resource, name)
+
+
+@pytest.mark.parametrize("resource", [CONFIG_MAPS, SECRETS], ids=str)
+async def test_unknown_field_in_a_large_object(context, resource):
+    """When an edit adds an unknown field, it should raise the same short error, whatever the object's size."""
+    for size in (8, 35_000, 1_000_000):
+        await context.create(resource, {"metadata": {"name": f"c{size}"}, "data": {"a": "aHVudGVy" * (size // 8)}})
+        with pytest.raises(ApiError, match="not shown" if resource is SECRETS else 'unknown field "typo"') as raised:
+            await context.edit(resource, f"c{size}", lambda obj: obj | {"typo": 1})
+        assert (raised.value.status, raised.value.reason) == (422, "Invalid")
+        assert len(str(raised.value)) < 1500
+        assert resource is CONFIG_MAPS or "aHVudGVy" not in f"{raised.value} {raised.value.causes}"
+
+
+@on_both_servers
+async def test_status_without_the_subresource(context):
+    """When a CRD has no status subresource, it should reject both kinds of edit, and recommend a call that works."""
+    gadgets = new_resource()
+    installed = await context.apply(CRDS, crd(group=gadgets.group, subresources=()), owned=False)
+    status = {"status": {"size": 1}}
+    try:
+        body = {"apiVersion": gadgets.api_version, "kind": gadgets.kind, "metadata": {"name": "g"}}
+        await context.create(await context.resource_for(body), body)
+        for subresource, error in (("", ValueError), ("status", ApiError)):
+            with pytest.raises(error, match=r"patch_object.* without subresource="):
+                await context.edit(gadgets, "g", lambda obj: obj | status, subresource=subresource)
+        assert (await context.patch_object(gadgets, "g", status))["status"] == {"size": 1}
+    finally:
+        await context.delete(CRDS, installed.name)
+
+
+async def test_condition_as_the_status(core, caplog):
+    """When a `Condition` is the status of a CRD that declares some of its fields, it should set those, and warn."""
+    gadgets = new_resource()
+    definition = crd(group=gadgets.group)
+    status = {"type": "object", "properties": {"reason": {"type": "string"}, "message": {"type": "string"}}}
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = {"status": status}
+    await core.install(definition, gadgets)
+    place = Place(core, await core.namespace())
+    await place.create(gadgets, "g")
+    async with during_a_run(core.client, gadgets, place.name) as (context, _):
+        await context.patch_status(Condition("Ready", True, "Published", "It is online."))
+    assert (await place.objects(gadgets))["g"]["status"] == {"reason": "Published", "message": "It is online."}
+    assert any("patch_status({}, condition)" in line for line in warnings(caplog))
+
+
+async def test_new_mount_inherits_a_sub_path(core, context, caplog):
+    """When an edit with a partial model replaces one of a volume's two mounts, it should warn of the inherited field."""
+    mount = make("attrs", name=(str, REQUIRED), mount_path=(str, REQUIRED))
+    model = make("attrs", spec=(make("attrs", mounts=(list[mount], REQUIRED)), REQUIRED))
+    widgets = await core.widgets()
+    mounts = [{"name": "config", "mountPath": f"/{file}", "subPath": file} for file in "ab"]
+    await context.create(widgets, {"metadata": {"name": "w"}, "spec": {"mounts": mounts}})
+
+    def change(widget):
+        widget.spec.mounts[-1] = mount(name="tls", mount_path="/tls")
+        return widget
+
+    stored = await context.edit(widgets, "w", change, model=model)
+    assert stored["spec"]["mounts"] == [mounts[0], {"name": "tls", "mountPath": "/tls", "subPath": "b"}]
+    assert sum("spec.mounts inherits subPath," in line for line in warnings(caplog)) == 1
