@@ -552,3 +552,20 @@ async def test_terminating_pod_is_still_reported_as_terminating_after_a_timeout(
     pods = [pod("a"), pod("b", terminating=True)]
     result = await evict_node(api, "n1", pods, throttle=throttle, deadline=deadline, concurrency=1)
     assert outcomes(result) == {"a": "transient", "b": "terminating"}
+
+
+async def test_message_names_a_webhook_that_cannot_be_called(throttle, clock) -> None:
+    """When the API server cannot call a webhook, it should name the webhook in a message that does not change."""
+    for port in (40001, 40002):
+        failure = status(500, f'Internal error occurred: failed calling webhook "a.test": read tcp :{port}: timeout')
+        result = await evict_node(FakeApi({"a": failure}), "n1", [pod("a")], throttle=throttle)
+        assert result.message.endswith('(no usable answer from the API server: failed calling webhook "a.test")')
+        clock.advance(30)
+
+
+async def test_message_says_that_an_unprocessed_pdb_may_be_broken(throttle) -> None:
+    """When a PDB is still being processed, it should add that its sync may have failed, and keep the server's delay."""
+    rejection = pdb_rejection(cause="is still being processed by the server.", retryAfterSeconds=10)
+    result = await evict_node(FakeApi({"a": rejection}), "n1", [pod("a")], throttle=throttle)
+    assert "web is still being processed; if this lasts, its sync may have failed" in result.message
+    assert result.requeue.delay == 10
