@@ -106,7 +106,7 @@ class PodRef:
                     f"the pod {namespace}/{name} has no metadata.{what}, which an eviction requires;"
                     " pass the pod as the API server returned it"
                 )
-        status = read(pod, "status")
+        status = read(unwrap(pod), "status")
         phase = read(status, "phase")
         return cls(
             name=name,
@@ -259,6 +259,13 @@ def read(holder: Any, *path: str) -> Any:
         if holder is None:
             return None
     return holder
+
+
+def unwrap(holder: Any) -> Any:
+    """Return the dict inside an object of pykube-ng, which has no `spec` or `status`, and any other object as it is."""
+    content = getattr(holder, "obj", None)
+    is_hidden = isinstance(content, dict) and read(holder, "spec") is None and read(holder, "status") is None
+    return content if is_hidden else holder
 
 
 def identity(holder: Any) -> tuple[str, str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -758,3 +759,12 @@ def test_deleted_namespaces_do_not_accumulate(world) -> None:
         world.index.drop(made)
         sizes.append(sum(len(table) for table in vars(world.index).values() if isinstance(table, dict)))
     assert sizes[-1] == sizes[300]
+
+
+@pytest.mark.parametrize(("phase", "verdict"), [("Running", "blocked"), ("Succeeded", "allowed")])
+def test_objects_of_pykube_are_read_in_full(world: IndexHarness, phase: str, verdict: str) -> None:
+    """When a PDB and a pod have their spec and status only in `obj`, it should predict the same as for dicts."""
+    metadata = {"name": "web-0", "namespace": "default", "uid": "u", "labels": WEB}
+    world.index.set(SimpleNamespace(metadata=budget()["metadata"], obj=budget()))
+    wrapped = SimpleNamespace(metadata=metadata, obj={"metadata": metadata, "status": {"phase": phase}})
+    assert world.index.verdict(wrapped) == verdict
