@@ -21,7 +21,14 @@ from typing import Any
 
 from attrs import field, frozen, validators
 
-from eviction import Deadline, EvictionThrottle, PassResults, evict_node, pods_to_evict
+from eviction import (
+    Deadline,
+    EvictionThrottle,
+    Outcome,
+    PassResults,
+    evict_node,
+    pods_to_evict,
+)
 from informer import KubeObject, Resource
 from informer.controller import Context, Manager, Requeue
 from informer.resources import NODES, PODS
@@ -30,6 +37,7 @@ MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance"
 SINCE = "example.test/maintenance-since"
 STATE = "example.test/maintenance"
 KEEP_CORDON = "example.test/cordoned-before-maintenance"
+log = logging.getLogger("maintenance")
 
 
 @frozen
@@ -103,6 +111,9 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         result = await evict_node(
             manager.api, node.name, remaining, throttle=throttle, deadline=deadline
         )
+        for attempt in result.results:
+            if attempt.outcome is Outcome.EVICTED:
+                log.info("%s: evicted %s", node.name, attempt.pod.key)
         return result.requeue
 
     def timeouts_for(node: KubeObject) -> list[timedelta]:
@@ -115,18 +126,24 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         results = PassResults(floor=1.0)
         mark = throttle.mark()
         selected = set()
-        for node in nodes.lister.list():
+
+        async def visit(node: KubeObject) -> None:
             # An error on one node is collected, and does not stop the other nodes.
             with results.collect(node.name) as report:
                 if timeouts := timeouts_for(node):
                     selected.add(node.name)
                     report(await drain(node, min(timeouts), context))
                 elif not maintenances.lister.complete:
-                    continue  # a quarantined Maintenance may still select the node
+                    return  # a quarantined Maintenance may still select the node
                 elif SINCE in node.metadata.annotations:
                     await context.edit(NODES, node.name, release)
+
+        async with asyncio.TaskGroup() as visits:
+            for node in nodes.lister.list():
+                # After a second, a slow node continues while the next one starts.
+                await asyncio.wait([visits.create_task(visit(node))], timeout=1)
         for name, error in results.errors.items():
-            logging.getLogger("maintenance").warning("%s: %s", name, error)
+            log.warning("%s: %s", name, error)
         throttle.prune(selected, mark=mark)
         results.add("cadence", Requeue.after(2))
         return results.requeue  # the earliest requeue that was reported

@@ -4,6 +4,8 @@ It evicts pods until the NodePool's `nodeDrainTimeout` has passed since its dele
 The nodes of an invalid or known-bad NodePool are left alone. An unmanaged pod or an
 `emptyDir` volume stops its node's drain, unless you let `pods_to_evict` accept it.
 Another controller must hold each NodePool with a finalizer, and remove its machines.
+Each eviction is logged at INFO. A pod that tolerates the cordon can return to its node
+and be evicted in every pass; use a `Drainer` for such pods.
 
 Call `run` with a client from `informer.connect()`. It needs the RBAC permissions `list`
 and `watch` on NodePools, nodes and pods, `patch` on nodes, and `create` on
@@ -15,6 +17,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import eviction
 import informer
@@ -26,6 +29,7 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 POOL = "hypershift.openshift.io/nodePool"
 Drain = Callable[[KubeObject, Deadline], Awaitable[Requeue]]
 log = logging.getLogger("teardown")
+utc_now = partial(datetime.now, UTC)
 
 
 @dataclass
@@ -40,26 +44,41 @@ class NodePool:
 
 
 async def one_pass(
-    pools: Lister[NodePool], nodes: Lister[KubeObject], drain: Drain
+    pools: Lister[NodePool],
+    nodes: Lister[KubeObject],
+    drain: Drain,
+    now: Callable[[], datetime] = utc_now,
 ) -> Requeue:
-    results = PassResults(floor=1.0, clock=asyncio.get_running_loop().time)
+    clock = asyncio.get_running_loop().time
+    results = PassResults(floor=1.0, clock=clock)
     valid_pools = {pool.metadata.name: pool for pool in pools.list()}
-    for node in nodes.list():
+
+    async def visit(node: KubeObject) -> None:
         with results.collect(node.name) as report:  # an error stops only this node
             pool = valid_pools.get(node.metadata.labels[POOL])
             if pool and pool.metadata.deletion_timestamp:
                 # The server stores the start, so a restart does not move the deadline.
                 started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
                 timeout = pool.spec.node_drain_timeout
-                deadline = Deadline.since(started_at, timeout, now=datetime.now(UTC))
+                deadline = Deadline.since(started_at, timeout, now=now(), clock=clock)
                 report(await drain(node, deadline))
+
+    async with asyncio.TaskGroup() as visits:
+        for node in nodes.list():
+            # After a second, a slow node continues while the next one starts.
+            await asyncio.wait([visits.create_task(visit(node))], timeout=1)
     for name, error in results.errors.items():
         log.warning("%s: %s", name, error)
     results.add("new work", Requeue.after(10))
     return results.requeue  # the earliest one
 
 
-async def run(api: informer.CallsApi, namespace: str, known_bad: set[str]) -> None:
+async def run(
+    api: informer.CallsApi,
+    namespace: str,
+    known_bad: set[str],
+    now: Callable[[], datetime] = utc_now,
+) -> None:
     source = ApiListerWatcher(api, NODEPOOLS, namespace=namespace)
     checks = [informer.checks.known_bad(known_bad)]
     degraded = informer.DegradedListerWatcher(source, model=NodePool, checks=checks)
@@ -81,6 +100,9 @@ async def run(api: informer.CallsApi, namespace: str, known_bad: set[str]) -> No
         result = await eviction.evict_node(
             api, node.name, remaining, throttle=throttle, deadline=deadline
         )
+        for attempt in result.results:
+            if attempt.outcome is eviction.Outcome.EVICTED:
+                log.info("%s: evicted %s", node.name, attempt.pod.key)
         if result.blocked:
             log.warning("%s", result.message)
         return result.requeue
@@ -89,5 +111,5 @@ async def run(api: informer.CallsApi, namespace: str, known_bad: set[str]) -> No
         for each in (pools, nodes, pods):
             await each.wait_for_sync(timeout=60)
         while True:
-            requeue = await one_pass(pools.lister, nodes.lister, drain)
+            requeue = await one_pass(pools.lister, nodes.lister, drain, now)
             await asyncio.sleep(requeue.delay or 0)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, now
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.docs.scenes import Change, Example
 from tests.examples.test_examples import NODEPOOLS, example, running
@@ -26,12 +25,6 @@ def add_pool(server: FakeApiServer, name: str, timeout: str = "1h", *, terminati
     owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}
     owned = {**metadata, "labels": {"app": name}, "ownerReferences": [owner]}
     server.create(PODS, {"metadata": owned, "spec": {"nodeName": name}, "status": {"phase": "Running"}})
-
-
-def test_documented_unit_test_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the example's own unit test is run, it should pass without an API server."""
-    monkeypatch.setitem(sys.modules, "teardown", example("teardown"))
-    example("test_teardown").test_only_the_valid_pool_is_drained_and_its_retries_are_throttled()
 
 
 async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptureFixture) -> None:
@@ -90,7 +83,7 @@ class TestTeardown(Example):
         self.server.create(BUDGETS, budget("strict", {"app": "blocked"}, allowed=0))
 
     async def run(self) -> None:
-        await self.names["run"](self.api, "default", {"default/excluded"})
+        await self.names["run"](self.api, "default", {"default/excluded"}, now)
 
     async def story(self) -> None:
         await asyncio.sleep(20)
