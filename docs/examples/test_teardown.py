@@ -1,45 +1,73 @@
-"""A unit test of teardown.py that needs no server. Run it with pytest."""
+"""Tests of teardown.py that need no cluster, and run on virtual time.
 
-from teardown import NODEPOOLS, POOL, NodePool, one_pass
+Install pytest, and run `pytest docs/examples/test_teardown.py`.
+"""
 
-from eviction import Deadline, EvictionThrottle, Refusal, RefusalKind, Requeue
-from informer import DegradedListerWatcher, KubeObject, SharedInformer, checks
-from informer.resources import NODES
-from informer.testing import FakeListerWatcher, run
+import asyncio
+from typing import Any
+
+import pytest
+import teardown
+from teardown import NODEPOOLS, POOL, NodePool
+
+from eviction import Deadline, Requeue
+from informer import DegradedListerWatcher, KubeObject, SharedInformer
+from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
+from informer.testing import FakeApiServer, FakeListerWatcher, now, run
+from informer.testing.eviction import FakeEvictions, budget
 
 
-def test_only_the_valid_pool_is_drained_and_its_retries_are_throttled() -> None:
-    fake_pools, fake_nodes = FakeListerWatcher(NODEPOOLS), FakeListerWatcher(NODES)
-    for name, timeout in {"valid": "1h", "typo": "1", "excluded": "1h"}.items():
-        metadata = {"name": name, "namespace": "default", "finalizers": ["a.test/hold"]}
-        pool = {"metadata": metadata, "spec": {"nodeDrainTimeout": timeout}}
-        fake_pools.cluster.create(NODEPOOLS, pool)
-        fake_pools.delete(name)  # the finalizer keeps it in Terminating
-        fake_nodes.create(f"{name}-node", labels={POOL: name})
-    known_bad = checks.known_bad({"default/excluded"})
-    source = DegradedListerWatcher(fake_pools, model=NodePool, checks=[known_bad])
-    now = 0
-    throttle = EvictionThrottle(interval=25, clock=lambda: now)
-    passes, attempts = [], []
+def pool(name: str, timeout: str) -> dict[str, Any]:
+    """Return a NodePool whose finalizer keeps it in Terminating once it is deleted."""
+    metadata = {"name": name, "namespace": "default", "finalizers": ["a.test/hold"]}
+    return {"metadata": metadata, "spec": {"nodeDrainTimeout": timeout}}
 
-    async def drain(node: KubeObject, _deadline: Deadline) -> Requeue:
-        permit = throttle.acquire(node.name)
-        if permit:
-            attempts.append((node.name, now))
-            permit.refused(Refusal(RefusalKind.BUDGET, "a PDB blocks the eviction"))
-        return permit.requeue
 
-    async def scenario() -> None:
-        nonlocal now
+def pod(name: str, node: str) -> dict[str, Any]:
+    owner = {"kind": "ReplicaSet", "name": "db", "uid": "1", "controller": True}
+    metadata = {"name": name, "labels": {"app": "db"}, "ownerReferences": [owner]}
+    return {"metadata": metadata, "spec": {"nodeName": node}}
+
+
+def test_a_pass_returns_the_earliest_requeue_of_the_valid_pools() -> None:
+    """One pass needs no server, because its informers can read from memory."""
+
+    async def drain(_node: KubeObject, deadline: Deadline) -> Requeue:
+        return deadline.clamp(Requeue.after(30))
+
+    async def scenario() -> Requeue:
+        fake_pools, fake_nodes = FakeListerWatcher(NODEPOOLS), FakeListerWatcher(NODES)
+        for name, timeout in {"patient": "1h", "hurried": "5s", "typo": "1"}.items():
+            fake_pools.cluster.create(NODEPOOLS, pool(name, timeout))
+            fake_pools.delete(name)
+            fake_nodes.create(name, labels={POOL: name})
+        source = DegradedListerWatcher(fake_pools, model=NodePool)
         async with SharedInformer(source) as pools, SharedInformer(fake_nodes) as nodes:
             await pools.wait_for_sync()
             await nodes.wait_for_sync()
-            for _ in range(4):
-                passes.append(now)
-                requeue = await one_pass(pools.lister, nodes.lister, drain)
-                now += round(requeue.delay or 0)
+            assert set(source.quarantine) == {"default/typo"}
+            return await teardown.one_pass(pools.lister, nodes.lister, drain, now)
 
-    run(scenario())
-    assert set(source.quarantine) == {"default/typo", "default/excluded"}
-    assert passes == [0, 10, 20, 25]
-    assert attempts == [("valid-node", 0), ("valid-node", 25)]
+    assert run(scenario()).delay == 5
+
+
+def test_a_blocked_eviction_is_retried_every_30_seconds_until_the_timeout() -> None:
+    """The whole controller runs for five minutes against an in-process API server."""
+
+    async def scenario() -> list[tuple[str, int]]:
+        server = FakeApiServer([NODEPOOLS, NODES, PODS])
+        FakeEvictions(server)
+        server.create(POD_DISRUPTION_BUDGETS, budget("db", {"app": "db"}, allowed=0))
+        for name, timeout in {"valid": "80s", "typo": "1", "excluded": "1h"}.items():
+            server.create(NODEPOOLS, pool(name, timeout))
+            server.delete(NODEPOOLS, name)
+            server.create(NODES, {"metadata": {"name": name, "labels": {POOL: name}}})
+            server.create(PODS, pod(f"db-{name}", node=name))
+        async with server, server.api_client() as api:
+            controller = teardown.run(api, "default", {"default/excluded"}, now)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(controller, 300)
+        sent = [each for each in server.requests if each.subresource == "eviction"]
+        return [(each.name, round(each.time - sent[0].time)) for each in sent]
+
+    assert run(scenario()) == [("db-valid", 0), ("db-valid", 30), ("db-valid", 60)]
