@@ -110,6 +110,13 @@ def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
     assert sent == [{"preconditions": {"uid": uid}} for uid in "ab"]
 
 
+def test_results_example_picks_the_earlier_node():
+    """When two nodes report a requeue in the example of `PassResults`, it should return the earlier one."""
+    results = program("throttle", "results")["results"]
+    assert results.source == "node-2"
+    assert results.requeue.delay <= 5
+
+
 def test_documented_unit_test_passes(monkeypatch):
     """When the example unit test in docs/throttle.md runs against that guide's `one_pass` function, it should pass."""
     monkeypatch.setitem(sys.modules, "drains", SimpleNamespace(**program("throttle", "one_pass")))
