@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import re
 from functools import partial
 
@@ -67,3 +69,55 @@ async def test_invalid_known_bad_and_blocked_pools_do_not_hold_up_the_others(
     finally:
         for name in names:
             await core.patch(resource, name, {"metadata": {"finalizers": None}}, namespace=pool.namespace)
+
+
+async def test_hanging_webhook_does_not_hold_up_the_free_nodes(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """When a webhook hangs for the first three nodes, a PDB blocks the next, and a NodePool is invalid, it should evict
+    the free nodes' pods before the first call of the webhook has timed out, and log what blocks each other node.
+    """
+    caplog.set_level(logging.INFO, "teardown")
+    program, pool, resource = example("teardown"), Pool(core, await core.namespace()), await core.nodepools()
+    await core.discovered(resource)
+    hanging, free = ["hanging-a", "hanging-b", "hanging-c"], ["free-a", "free-b"]
+    names = {role: f"{role}-{pool.namespace}" for role in (*hanging, "pdb", "typo", *free)}
+    nodes: dict[str, str] = {}
+    for role, name in names.items():
+        (nodes[role],) = await pool.nodes(1, **{program.POOL: name})
+        await pool.app(role, 1, nodeSelector={program.POOL: name})
+        body = node_pool(name, pool.namespace, nodeDrainTimeout="1" if role == "typo" else "1h")
+        body["metadata"]["finalizers"] = ["kube-informer.test/hold"]
+        await core.create(resource, body)
+        await core.request("DELETE", resource.path(pool.namespace, name))
+    await pool.budget("pdb", 0)
+
+    async def admit(pod: str) -> None:
+        if pod.startswith("hanging"):
+            await asyncio.Event().wait()
+
+    def first_messages() -> dict[str, str]:
+        """Return the first message about each node, in the order of the log."""
+        found: dict[str, str] = {}
+        for record in caplog.records:
+            if record.name == "teardown":
+                node, _, message = record.getMessage().partition(": ")
+                found.setdefault(node, message)
+        return found
+
+    async def has_timed_out() -> bool:
+        return all(nodes[role] in first_messages() for role in hanging)
+
+    try:
+        async with pool.webhook(admit), running(program.run(await core.api_client(), pool.namespace, set())):
+            await wait_until(has_timed_out)
+    finally:
+        for name in names.values():
+            await core.patch(resource, name, {"metadata": {"finalizers": None}}, namespace=pool.namespace)
+    logged = first_messages()
+    assert {*list(logged)[:3]} == {nodes[role] for role in ("pdb", *free)}
+    for role in free:
+        assert logged[nodes[role]].startswith(f"evicted {pool.namespace}/{role}")
+    assert "disruption budget" in logged[nodes["pdb"]]
+    assert re.search(f'{names["typo"]} .* withheld: spec.nodeDrainTimeout is "1"', caplog.text)
+    assert not await pool.cordoned(nodes["typo"])
+    for role in hanging:
+        assert "evictions.kube-informer.test" in logged[nodes[role]]
