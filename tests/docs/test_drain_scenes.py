@@ -407,7 +407,7 @@ class TestMaintenanceCalledOff(CalledOff, TestMaintenance):
 
 
 class TestNodePoolsCalledOff(CalledOff, TestNodePools):
-    detaches_after = None  # so the deadline applies, and expires while the cache of NodePools is outdated
+    detaches_after = None
 
     def check_safe(self):
         super().check_safe()
