@@ -150,7 +150,16 @@ class NodeVolumes:
         """
         async with self._finder.slots:
             attached = await self._find_attached(node)
-            return await self._without_staying(attached, node, staying, len(leaving - staying))
+            found = await self._without_staying(attached, node, staying, len(leaving - staying))
+        if self._has_listed or len(found.names) > found.may_stay:
+            return found
+        # An estimate is about to end the wait. The list's 403 or 404 may have been transient, so list once more.
+        await self._add_listed(node, since=asyncio.get_running_loop().time())
+        return await self.attached(node, staying, leaving) if self._has_listed else found
+
+    async def _add_listed(self, node: Node, *, since: float) -> None:
+        self._may_exist |= await self._finder.names(node.metadata.name, since=since)
+        self._has_listed = self._finder.list_error is None
 
     async def _find_attached(self, node: Node) -> dict[str, str]:
         """Return the names of all volumes that are attached to the node, by the name of their VolumeAttachment."""
@@ -158,8 +167,7 @@ class NodeVolumes:
         attached = _volumes_in_status(node)
         if not self._has_listed:
             # This finds a volume that had already left the node's status when the drain began, as after a restart.
-            self._may_exist |= await finder.names(node.metadata.name, since=self._drain_began_at)
-            self._has_listed = finder.list_error is None
+            await self._add_listed(node, since=self._drain_began_at)
         if self._has_listed:
             for attachment in sorted(self._may_exist):
                 volume = await finder.volume_of(attachment)

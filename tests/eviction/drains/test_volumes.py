@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -87,3 +88,33 @@ async def test_drain_warns_if_volume_attachments_are_not_served(
     server.faults.add(match("list", ATTACHMENTS), faults.Answer(404, "default backend"), times=None)
     assert (await drain(api, "n0", strict=True)).done
     assert caplog.text.count("would wait until volumes are detached") == bool(detaches_after)
+
+
+@pytest.mark.parametrize("status", [403, 404])
+@pytest.mark.parametrize("restarted", [False, True])
+async def test_rejected_list_of_attachments_is_repeated(
+    server: Simulation, api: Any, status: int, restarted: bool
+) -> None:
+    """When one list of VolumeAttachments is rejected, it should still wait until the volume is detached."""
+    pod = server.pod(*server.nodes(1), detaches_after=10)
+    server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
+    if restarted:
+        server.remove(pod)
+        await asyncio.sleep(1)  # the volume leaves the node's status
+    server.faults.add(match("list", ATTACHMENTS), faults.Answer(status, "proxy"))
+    await drain(api, "n0", strict=True)
+    assert pod not in server.attached
+
+
+async def test_forbidden_attachments_are_not_polled(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a strict drain may never list VolumeAttachments, it should try twice, warn once, and end as soon as the
+    volume begins to detach.
+    """
+    server.pod(*server.nodes(1), stops_after=1)
+    server.later(5, server.attach("n0", "data", 100))
+    server.forbid(ATTACHMENTS)
+    await drain(api, "n0", strict=True)
+    assert (server.elapsed, len(server.lists(ATTACHMENTS))) == (6, 2)
+    assert caplog.text.count("right to list volumeattachments") == 1
