@@ -1,16 +1,18 @@
 """An operator that drains and deletes the nodes of a NodePool that is scaled to zero.
 
+It switches a machine off only after a strict drain has finished. A timeout forces
+nothing: the node gets a Warning event, the annotation `example.test/drain` says what
+remains, and the drain continues. If a drain cannot finish, as on an unreachable node
+with pods, an administrator has to switch the machine off and then delete the Node.
+
 Each NodePool sets a timeout for the drain and one for detaching volumes. If a timeout
 is invalid, that NodePool is quarantined, and its nodes are left alone until it is
 fixed. Other NodePools are unaffected.
 
-A machine is switched off once its node is drained, or once its pods have outlasted the
-timeouts, for example because of a PDB. It stays on if the node cannot be read, or if
-the drain has failed. The annotation `example.test/drain` then says why.
-
-In addition to the RBAC permissions for a drain, the operator needs to `get`, `list` and
-`watch` NodePools and to `delete` nodes. Unlike a drain, it also has to `list`
-VolumeAttachments. If that fails, it logs the error, and a drained machine stays on.
+The operator needs the RBAC permissions for a drain, including the optional ones for
+volumes. If it cannot `list` VolumeAttachments, it logs the error, and a drained machine
+stays on. It also needs to `get`, `list` and `watch` NodePools, to `delete` nodes, and
+to `create` and `patch` Events.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from typing import Any
 
 from attrs import field, frozen, validators
 
-from eviction import Deadline, Drainer, Requeue
+from eviction import Deadline, Drainer, NodeProgress, Requeue
 from informer import (
     ApiListerWatcher,
     CallsApi,
@@ -41,7 +43,6 @@ POOL = "hypershift.openshift.io/nodePool"
 SINCE = "example.test/retiring-since"
 KEEP_CORDON = "example.test/cordoned-before-retiring"
 PROGRESS = "example.test/drain"
-LAST_CHANCE = timedelta(minutes=5)
 NOT_NEGATIVE = validators.ge(timedelta(0))
 
 
@@ -85,18 +86,18 @@ def release(node: dict[str, Any]) -> dict[str, Any]:
     return node
 
 
-def deadline_for(node: KubeObject, spec: Spec, resumed_at: datetime) -> Deadline:
-    """Return when to switch off a machine that still has pods."""
-    timeouts = [spec.node_drain_timeout]
-    if node.get("status", {}).get("volumesAttached"):
-        timeouts.append(spec.node_volume_detach_timeout)
-    if not all(timeouts):
-        return Deadline()  # no limit
-    limit = sum(timeouts, timedelta(0))
-    started_at = datetime.fromisoformat(node.metadata.annotations[SINCE])
-    # An outage or a typo may have used up the time, so let the evictions run first.
-    last_chance_ends_at = resumed_at + min(limit, LAST_CHANCE)
-    return Deadline.since(started_at, max(limit, last_chance_ends_at - started_at))
+async def report(
+    node: KubeObject, context: Context, progress: NodeProgress, *, is_late: bool
+) -> None:
+    """Annotate a node with its progress, and warn if its drain is late or failed."""
+    message = progress.message
+    waits_for_pods = not (progress.done or progress.detaching)
+    # A strict drain reports the timeout for volumes as a failure.
+    if progress.failed or (is_late and waits_for_pods):
+        message = f"needs attention: {message}"
+        if message != node.metadata.annotations.get(PROGRESS):
+            context.event("DrainStuck", message, warning=True)
+    await context.patch({"metadata": {"annotations": {PROGRESS: message}}})
 
 
 async def is_detaching(api: CallsApi, node: KubeObject) -> bool:
@@ -118,11 +119,9 @@ async def run(
 
     `switch_off` receives the name of a drained node, and must be idempotent.
     """
-    resumed: dict[str, datetime] = {}  # since when each drain has run without a fault
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
         name, pool_name = node.name, node.metadata.labels[POOL]
-        resumed_at = resumed.pop(name, datetime.now(UTC))
         try:
             spec = pools.lister.get(pool_name, namespace=namespace).spec
         except (NotFoundError, QuarantinedError) as error:
@@ -142,19 +141,18 @@ async def run(
         # Do not pass a deadline, because a step evicts nothing once that has expired.
         volume_timeout = spec.node_volume_detach_timeout
         progress = await drainer.step(name, volume_timeout=volume_timeout)
-        await context.patch({"metadata": {"annotations": {PROGRESS: progress.message}}})
+        started_at = datetime.fromisoformat(node.metadata.annotations[SINCE])
+        deadline = Deadline.since(started_at, spec.node_drain_timeout)
+        is_late = deadline.expired
+        await report(node, context, progress, is_late=is_late)
         if not progress.done:
-            if progress.failed or progress.problem or not progress.blocked:
-                return progress.requeue  # the deadline ends only the wait for pods
-            deadline = deadline_for(node, spec, resumed_at)
-            if not deadline.expired:
-                resumed[name] = resumed_at
-                return deadline.clamp(progress.requeue)
-        elif not progress.volumes:  # otherwise, the drain has given up on them
-            # A drain that cannot list VolumeAttachments is done once detaching begins.
-            current = await context.get(NODES, name)
-            if await is_detaching(manager.api, current or node):
-                return Requeue.after(5)  # the next step looks for volumes again
+            return progress.requeue if is_late else deadline.clamp(progress.requeue)
+
+        # Even a strict drain stops waiting for volumes if the Node is deleted, or if
+        # they have begun to detach and it cannot list VolumeAttachments.
+        current = await context.get(NODES, name)
+        if current is None or await is_detaching(manager.api, current):
+            return Requeue.after(5)  # the next step looks for volumes again
 
         # The next step cannot be undone, so check that the cache was not outdated.
         pool = await context.get(
@@ -162,7 +160,7 @@ async def run(
         )
         if pool is None or pool.spec != spec:
             return None
-        context.event("Retired", progress.message, warning=not progress.done)
+        context.event("Retired", progress.message)
         context.check_leader()
         await switch_off(name)
         await context.delete(NODES, name)
@@ -177,6 +175,10 @@ async def run(
         nodes = manager.factory.informer(NODES, label_selector=POOL)
         controller = manager.controller(nodes, reconcile).watches(pools, nodes_of)
         drainer = Drainer(
-            manager.factory, wake=controller.add, force=True, delete_emptydir_data=True
+            manager.factory,
+            wake=controller.add,
+            strict=True,
+            force=True,
+            delete_emptydir_data=True,
         )
         await manager.run()

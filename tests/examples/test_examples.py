@@ -22,6 +22,7 @@ from prometheus_client import CollectorRegistry
 from eviction import Deadline, PassResults
 from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
+from informer.resources import EVENTS
 from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, NODES, PODS
 from tests.eviction.drains.simulation import Simulation
@@ -88,6 +89,7 @@ async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, flo
 
     async with Simulation() as server, server.api_client() as api:
         server.add_resource(NODEPOOLS)
+        server.add_resource(EVENTS)
         server.create(NODEPOOLS, {"metadata": {"name": "a", "namespace": "clusters"}, "spec": spec})
         server.nodes(2)
         server.patch(program.NODES, "n0", {"metadata": {"labels": {program.POOL: "a"}}})
@@ -97,20 +99,25 @@ async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, flo
             yield server, off
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(("limit", "seconds"), [("20s", 20.5), ("0", 200.75)])
-async def test_machine_stays_on_until_volumes_detach_or_time_out(
-    limit: str, seconds: float, caplog: pytest.LogCaptureFixture
+def warning_events(server: FakeApiServer) -> list[str]:
+    """Return the message of each Warning event, as often as it was recorded."""
+    return [one["message"] for one in server.objects(EVENTS) if one["type"] == "Warning" for _ in range(one["count"])]
+
+
+@pytest.mark.parametrize(("limit", "warnings"), [("10s", 1), ("0", 0)])
+async def test_machine_stays_on_until_volumes_detach(
+    limit: str, warnings: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a volume is still attached after the drain timeout, the example NodePool operator should keep the machine
-    running until the volume detaches or `nodeVolumeDetachTimeout` expires.
+    running until the volume detaches, and warn if that takes longer than `nodeVolumeDetachTimeout`.
     """
     async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout=limit) as (server, off):
-        server.pod("n0", detaches_after=200)
-        await asyncio.sleep(300)
+        server.pod("n0", detaches_after=39)
+        await asyncio.sleep(50)
         assert [node["metadata"]["name"] for node in server.objects(NODES)] == ["n1"]
+        assert ["1 volume still attached" in message for message in warning_events(server)] == [True] * warnings
     assert list(off) == ["n0"]
-    assert seconds <= off["n0"] <= seconds * 1.1
+    assert 39.75 <= off["n0"] <= 39.75 * 1.1
     assert [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR] == []
 
 
@@ -180,24 +187,46 @@ async def test_pool_that_is_repaired_after_its_deadline_is_drained_first() -> No
         assert max(server.removed[pod] for pod in pods) <= off["n0"]
 
 
-@pytest.mark.parametrize(
-    ("started_ago", "volume_timeout", "expected"),
-    [(0, None, {"n0": 600}), (100, None, {"n0": 500}), (9000, None, {"n0": 300}), (0, "1m", {"n0": 660}), (0, "0", {})],
-)
-async def test_blocked_machine_is_switched_off_after_its_timeouts(
-    started_ago: int, volume_timeout: str | None, expected: dict[str, int]
-) -> None:
-    """When a PDB blocks a drain, the example NodePool operator should switch off the machine at the stored deadline, but
-    only after it has tried for five minutes itself. An attached volume should add its own timeout.
+@pytest.mark.parametrize("started_ago", [0, 20])
+@pytest.mark.parametrize("daemonset_volume", [False, True])
+async def test_timeout_warns_and_forces_nothing(started_ago: int, daemonset_volume: bool) -> None:
+    """When a PDB blocks a drain, the example NodePool operator should warn once at the stored deadline, and switch off
+    the machine only after the pod has been evicted.
     """
-    spec = {"nodeDrainTimeout": "10m", "nodeVolumeDetachTimeout": volume_timeout or "0"}
-    async with retiring(replicas=0, **spec) as (server, off):
+    async with retiring(replicas=0, nodeDrainTimeout="45s") as (server, off):
         since = (now() - timedelta(seconds=started_ago)).isoformat()
         server.patch(NODES, "n0", {"metadata": {"annotations": {"example.test/retiring-since": since}}})
         server.budget("web", 0)
-        server.pod("n0", detaches_after=1 if volume_timeout else None)
-        await asyncio.sleep(700)
-    assert off == pytest.approx(expected, abs=1)
+        pod = server.pod("n0")
+        server.pod("n0", "agent", owner="DaemonSet", detaches_after=1 if daemonset_volume else None)
+        await asyncio.sleep(44 - started_ago)
+        assert warning_events(server) == []
+        await asyncio.sleep(2)
+        annotation = server.get(NODES, "n0")["metadata"]["annotations"]["example.test/drain"]
+        assert "disruption budget web" in annotation
+        assert warning_events(server) == [annotation]
+        await asyncio.sleep(400)
+        assert (warning_events(server), off) == ([annotation], {})
+        server.budget("web", 1)
+        await asyncio.sleep(2)
+        assert server.removed[pod] <= off["n0"]
+
+
+async def test_blocked_machine_stays_on_while_a_volume_detaches_late() -> None:
+    """When a PDB blocks one pod, and another pod's volume begins to detach after the timeout, the example NodePool
+    operator should keep the machine running, even if the node is unreachable for a moment.
+    """
+    async with retiring(replicas=0, nodeDrainTimeout="5s") as (server, off):
+        server.budget("web", 0)
+        server.pod("n0")
+        server.pod("n0", "db", stops_after=10, detaches_after=50)
+        server.later(20, server.budget, "web", 1)
+        server.later(30, server.report, "n0", "Unknown")
+        server.later(35, server.report, "n0", "True")
+        await asyncio.sleep(60)
+        assert off == {}
+        await asyncio.sleep(10)
+        assert (server.attached, list(off)) == ({}, ["n0"])
 
 
 # ---------------------------------------------------------------------- collector.py

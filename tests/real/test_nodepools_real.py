@@ -7,7 +7,6 @@ import logging
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime, timedelta
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -15,11 +14,12 @@ from prometheus_client import CollectorRegistry
 from eviction.drains.send.volumes import ATTACHMENTS
 from informer import InformerOptions
 from informer.controller import Manager
+from informer.resources import EVENTS
 from tests.examples.test_examples import example, running
 from tests.real.clusters import Cluster, may_read, wait_until
 from tests.real.draining import NODES, Pool
 from tests.real.test_drain_neighbours_real import DRIVERS, volume
-from tests.real.test_drain_real import account
+from tests.real.test_drain_real import DAEMON_SETS, account
 from tests.real.test_informer_real import filled_in, node_pool
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
@@ -47,10 +47,10 @@ async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
         {"apiGroups": [""], "resources": ["nodes"], "verbs": ["delete"]},
         {"apiGroups": ["", "events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch"]},
     )
-    off: dict[str, tuple[datetime, int]] = {}
+    off: dict[str, int] = {}  # how many pods each machine had when it was switched off
 
     async def switch_off(node: str) -> None:
-        off.setdefault(node, (datetime.now(UTC), len(await pool.pods(node))))
+        off.setdefault(node, len(await pool.pods(node)))
 
     @asynccontextmanager
     async def operator() -> AsyncIterator[None]:
@@ -81,24 +81,20 @@ async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
     async with operator():
         await retired("free")
         await wait_until(says_why)
-    assert ([*off], off[nodes["free"]][1]) == ([nodes["free"]], 0)
+    assert off == {nodes["free"]: 0}
 
     # The limit is set while no operator runs, and counts from the start that the first one stored.
     since = (await annotations())[program.SINCE]
-    limit = int((datetime.now(UTC) - datetime.fromisoformat(since)).total_seconds()) + 4
-    await core.patch(resource, "blocked", {"spec": {"nodeDrainTimeout": f"{limit}s"}}, namespace=pool.namespace)
-    await core.patch(NODES, nodes["blocked"], {"metadata": {"finalizers": ["kube-informer.test/look"]}})
+    await core.patch(resource, "blocked", {"spec": {"nodeDrainTimeout": "1s"}}, namespace=pool.namespace)
 
-    async def is_off() -> bool:
-        return nodes["blocked"] in off
+    async def needs_attention() -> bool:
+        return (await annotations())[program.PROGRESS].startswith("needs attention")
 
     async with operator():
-        await wait_until(is_off)
-        at, pods_left = off[nodes["blocked"]]
-        assert (at >= datetime.fromisoformat(since) + timedelta(seconds=limit), pods_left) == (True, 2)
+        await wait_until(needs_attention)
         last = await annotations()
         assert (last[program.SINCE], "2 pods not evicted" in last["example.test/drain"]) == (since, True)
-        await core.patch(NODES, nodes["blocked"], {"metadata": {"finalizers": None}})
+        await pool.allow("blocked", 2)
         await retired("blocked")
 
         now = await core.get(NODES, nodes["unreadable"])
@@ -111,7 +107,7 @@ async def test_invalid_or_blocked_nodepool_does_not_hold_up_the_others(
         (command,) = {re.findall(r"To fix it, run: (.*)", line)[0] for line in errors}
         await core.shell(filled_in(command))
         await retired("unreadable")
-    assert off[nodes["unreadable"]][1] == 0
+    assert off == dict.fromkeys(nodes.values(), 0)
 
 
 async def test_machine_stays_on_through_faults_that_outlast_its_deadline(core: Cluster) -> None:
@@ -187,3 +183,74 @@ async def test_machine_stays_on_through_faults_that_outlast_its_deadline(core: C
         await core.patch(ATTACHMENTS, attachment, {"metadata": {"finalizers": None}})
         await wait_until(is_deleted)
     assert off == [({}, [])]
+
+
+@pytest.mark.parametrize("staying", [[], ["agent"]], ids=["no other volume", "a DaemonSet's volume"])
+async def test_timeout_warns_and_a_late_detach_is_awaited(core: Cluster, staying: list[str]) -> None:
+    """When a PDB blocks one pod beyond the timeout, and another pod's volume then begins to detach, the operator in
+    docs/examples/nodepools.py should record a Warning event, and keep the machine on until both are gone.
+    """
+    program, pool, resource = example("nodepools"), Pool(core, await core.namespace()), await core.nodepools()
+    await core.discovered(resource)
+    (node,) = await pool.nodes(1, **{program.POOL: "late"})
+    await core.own(DRIVERS, {"metadata": {"name": pool.namespace}, "spec": {"attachRequired": True}})
+    for app, volumes in {"web": [], "db": [await volume(pool, "db")]}.items():
+        await pool.app(app, 1, volumes=volumes)
+        await pool.budget(app, 0)
+    for app in staying:
+        template = pool.template(app, volumes=[await volume(pool, app)])
+        spec = {"selector": {"matchLabels": {"app": app}}, "template": template}
+        await core.create(DAEMON_SETS, {"metadata": {"name": app, "namespace": pool.namespace}, "spec": spec})
+    off: list[tuple[int, list[str]]] = []
+
+    async def attachments() -> dict[str, str]:
+        found = (await core.request("GET", ATTACHMENTS.path()))["items"]
+        return {
+            one["spec"]["source"]["persistentVolumeName"].removeprefix(f"{pool.namespace}-"): one["metadata"]["name"]
+            for one in found
+            if one["spec"]["nodeName"] == node
+        }
+
+    async def switch_off(_node: str) -> None:
+        off.append((len(await pool.pods(node)), list(await attachments())))
+
+    async def attach_all() -> bool:  # acts as the CSI driver's external-attacher
+        for name in (await attachments()).values():
+            await core.patch(ATTACHMENTS, name, {"status": {"attached": True}}, subresource="status")
+        return len((await core.get(NODES, node))["status"].get("volumesAttached", ())) == 1 + len(staying)
+
+    async def has_warning() -> bool:
+        selector = f"involvedObject.name={node},type=Warning,reason=DrainStuck"
+        return bool((await core.request("GET", f"{EVENTS.path()}?fieldSelector={selector}"))["items"])
+
+    async def is_detaching() -> bool:
+        return "deletionTimestamp" in (await core.get(ATTACHMENTS, attachment))["metadata"]
+
+    async def waits_for_the_volume() -> bool:
+        assert not off
+        return "1 volume not detached yet" in (await core.get(NODES, node))["metadata"]["annotations"][program.PROGRESS]
+
+    async def is_off() -> bool:
+        return bool(off)
+
+    await wait_until(attach_all)
+    attachment = (await attachments())["db"]
+    await core.patch(ATTACHMENTS, attachment, {"metadata": {"finalizers": ["kube-informer.test/attacher"]}})
+    await core.create(resource, node_pool("late", pool.namespace, replicas=0, nodeDrainTimeout="1s"))
+    api = await account(
+        core,
+        may_read(resource) | {"verbs": ["get", "list", "watch"]},
+        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["delete"]},
+        {"apiGroups": [""], "resources": ["events"], "verbs": ["create", "patch"]},
+    )
+    options = InformerOptions(registry=CollectorRegistry())
+    manager = Manager("nodepools", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+    async with running(program.run(manager, pool.namespace, switch_off)):
+        await wait_until(has_warning)
+        await pool.allow("db", 1)
+        await wait_until(is_detaching)
+        await pool.allow("web", 1)
+        await wait_until(waits_for_the_volume)
+        await core.patch(ATTACHMENTS, attachment, {"metadata": {"finalizers": None}})
+        await wait_until(is_off)
+    assert off == [(len(staying), staying)]
