@@ -16,7 +16,8 @@ only command that changes a cluster. To use a node again, run kubectl uncordon.
 
 A node can count as drained while it still has an attached volume, a replacement
 pod that tolerates the cordon, or a pod whose termination is not confirmed. The
-command then prints a warning. If you will power the machine off, pass --strict."""
+command then prints a warning. If you will power the machine off, pass --strict,
+and make sure that you have permission to list VolumeAttachments."""
 EPILOG: Final = """examples:
   %(prog)s node-1 node-2 --ignore-daemonsets --timeout=10m
   %(prog)s -l pool=old --ignore-daemonsets --dry-run=server
@@ -153,7 +154,7 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         "--strict",
         "fail, instead of only warning, if powering the node off could be unsafe. This happens if a volume is "
         "still attached, a replacement pod was scheduled onto the node, or the kubelet has not confirmed that a pod "
-        "stopped",
+        "stopped. Without permission to list VolumeAttachments, a volume that is still detaching goes unnoticed",
     )
     add(
         "--parallel",
