@@ -78,10 +78,11 @@ class AttachmentFinder:
 
         The result is empty if listing them is forbidden.
         """
-        async with self._lock:
-            if self._listed_at <= since:
-                await self._list()
-            return set(self._by_node.get(node, ()))
+        if self._listed_at <= since:  # otherwise, do not queue behind a newer list that another node needs
+            async with self._lock:
+                if self._listed_at <= since:
+                    await self._list()
+        return set(self._by_node.get(node, ()))
 
     async def _list(self) -> None:
         began_at = asyncio.get_running_loop().time()

@@ -118,3 +118,14 @@ async def test_forbidden_attachments_are_not_polled(
     await drain(api, "n0", strict=True)
     assert (server.elapsed, len(server.lists(ATTACHMENTS))) == (6, 2)
     assert caplog.text.count("right to list volumeattachments") == 1
+
+
+async def test_nodes_share_the_repeated_list_of_attachments(server: Simulation, api: Any) -> None:
+    """When many nodes become empty together and the list is forbidden, it should not repeat the list for each node."""
+    nodes = server.nodes(20)
+    for node in nodes:
+        server.pod(node, node)
+    slow_rejection = faults.Together(faults.Delay(0.1), faults.Answer(403, "forbidden"))
+    server.faults.add(match("list", ATTACHMENTS), slow_rejection, times=None)
+    await drain(api, nodes)
+    assert len(server.lists(ATTACHMENTS)) <= 4
