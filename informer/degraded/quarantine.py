@@ -106,6 +106,8 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._reminder_error: InformerError | None = None
         self._resource: Resource | None = None
         self._refusals: Counter[str] = Counter()
+        self._culprits: dict[str, tuple[str, ...]] = {}  # by key, what rejected the object when it was last validated
+        self._culprit_counts: Counter[str] = Counter()  # running totals, because `failure` is read after each rejection
         self._any_good = True  # stays True until a complete list has no valid object
 
     def __getitem__(self, key: str, /) -> QuarantinedObject:
@@ -148,9 +150,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
     @property
     def _culprit(self) -> str:
-        """The check or `decode` function that has rejected the most objects."""
-        (name, _), *_ = self._refusals.most_common(1) or [("nothing can read their bytes", 0)]
-        return name
+        """The check or `decode` function that rejects the most objects that are quarantined now."""
+        [(name, count)] = self._culprit_counts.most_common(1) or [("", 0)]
+        return name if count else "nothing can read their bytes"
 
     def subscribe(self, callback: Callable[[QuarantineChange], object], /) -> AbstractContextManager[None]:
         """Return a context manager that calls `callback` for every change of the quarantine while it is open.
@@ -185,7 +187,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         Args:
             resource: The resource that the objects belong to.
             refusals: The wrapper's `Validator.refusals`, which is used to name the culprit if every object is
-                rejected.
+                rejected. Each time that an entry is stored, the quarantine moves the counter's content to that entry.
 
         Raises:
             ValueError: The quarantine already belongs to a wrapper.
@@ -277,6 +279,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         if entry is None:
             return
         self._recorded_at.pop(key, None)
+        self._culprit_counts.subtract(self._culprits.pop(key, ()))
         self._kept.release(key)
         self._log.end(entry, self._time(), recovered=transition is Transition.RECOVERED)
         self._notify(transition, entry)
@@ -343,6 +346,15 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     def _note(self, key: str) -> None:
         self._count += 1
         self._recorded_at[key] = self._count
+        self._take_refusals(key)
+
+    def _take_refusals(self, key: str) -> None:
+        """Replace the culprits of the object that has just been validated with the validator's new refusals."""
+        culprits = tuple(self._refusals)
+        self._refusals.clear()
+        self._culprit_counts.update(culprits)
+        self._culprit_counts.subtract(self._culprits.get(key, ()))
+        self._culprits[key] = culprits
 
     def _notify(self, transition: Transition, entry: QuarantinedObject) -> None:
         for callback in tuple(self._callbacks):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 
 from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
+from informer.checks.known_bad_keys import KnownBadKeys
 from informer.codec.fields import Projection
 from informer.core.arguments import describe_argument
 from informer.core.functions import is_asynchronous
@@ -31,7 +32,7 @@ class Validator:
     Attributes:
         misspelt: Tracks check paths that no object has had so far, although some object has a similarly named field.
         refusals: How often each check and the decoder have rejected an object, keyed by a phrase for the error
-            message.
+            message. The quarantine empties this counter when it records the rejected object.
 
     Raises:
         TypeError: A check or `decode` is a coroutine function, or is not callable.
@@ -65,7 +66,8 @@ class Validator:
         for check in self._others if passed else self._checks:
             if found := _run(check, obj):
                 problems += found
-                self.refusals[f"{_name(check)} refuses them"] += 1
+                name = "the check of known-bad keys" if isinstance(check, KnownBadKeys) else _name(check)
+                self.refusals[f"{name} refuses them"] += 1
                 if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
                     decode = None
         value: object = obj

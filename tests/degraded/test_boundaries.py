@@ -11,6 +11,7 @@ from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quar
 from informer.core.errors import AnswerTooLargeError
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.degraded.validator import Validator
+from informer.listerwatcher import activity
 from informer.models.reader import Reader
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
 
@@ -228,3 +229,16 @@ async def test_stopped_reminder_task_is_reported_with_its_cause(error, cause):
     async with wrapper.watch(WatchOptions(resource_version="1")):
         await asyncio.sleep(1)
     assert str(wrapper.quarantine.failure).endswith(cause)
+
+
+async def test_discarded_list_does_not_change_which_check_is_blamed():
+    """When a check rejects an object in a list whose items are discarded, the check should not be blamed for the
+    objects that are quarantined afterwards.
+    """
+    wrapper = DegradedListerWatcher(Scripted([bad("c")]), checks=CHECKS)
+    with activity.version_only():
+        await wrapper.list(ListOptions())
+    for name in "ab":
+        wrapper.quarantine.record(widget(name), [Problem((), "", "malformed")])
+    wrapper.quarantine.note_good(any_good=False)
+    assert str(wrapper.quarantine.failure).endswith("nothing can read their bytes")

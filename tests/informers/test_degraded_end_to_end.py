@@ -261,6 +261,38 @@ async def test_readiness_fails_while_all_objects_are_invalid(
         assert (informer.health.state, readiness(informer)[0]) == ("failing", 503)
 
 
+@pytest.mark.parametrize("initial_list", ["list", "stream"])
+@pytest.mark.parametrize("history", ["fixed", "fixed while known-bad", "recreated"])
+async def test_readiness_names_what_rejects_the_objects_now(initial_list: Any, history: str) -> None:
+    """When objects that once had invalid durations are all marked as known-bad, the readiness probe should name the
+    known-bad keys instead of the duration check.
+    """
+    fake = FakeListerWatcher(WIDGETS)
+    keys: set[str] = set()
+    for name in "ab":
+        fake.create(name, {"timeout": "1"})
+    source = DegradedListerWatcher(fake, checks=[TIMEOUT_CHECK, checks.known_bad(keys)])
+    async with SharedInformer(source, options=InformerOptions(initial_list=initial_list)) as informer:
+        await informer.wait_for_sync(timeout=5)
+        await informer.relist()
+        await asyncio.sleep(1)
+        assert "withheld: the check of spec.timeout refuses them" in readiness(informer)[1]
+        all_keys = set(source.quarantine)
+        if history == "fixed while known-bad":
+            keys.update(all_keys)
+        for name in "ab":
+            if history == "recreated":
+                fake.delete(name)
+                fake.create(name, {"timeout": "5m"})
+            else:
+                fake.update(name, {"timeout": "5m"})
+        await asyncio.sleep(1)
+        keys.update(all_keys)
+        await informer.relist()
+        await asyncio.sleep(1)
+        assert "withheld: the check of known-bad keys refuses them" in readiness(informer)[1]
+
+
 async def test_check_of_a_field_that_no_object_has_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     """When a validation check names a field that no object has, such as the typo `spec.refrsh`, the informer should log
     one hint to check the spelling. A field that is present but null should get no hint.
