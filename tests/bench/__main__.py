@@ -32,6 +32,7 @@ from tests.bench.rows import (
     QUIET,
     RATES,
     READS,
+    SUSTAINED,
     TABLE,
     Row,
     busy,
@@ -70,12 +71,14 @@ def _bursts(options: argparse.Namespace, *rates: int) -> Bursts:
 
 
 def _real(options: argparse.Namespace) -> dict[str, Any]:
+    # The busy burst is longer, so that a backlog shows, and the server's garbage collections average out.
+    bursts = [*_bursts(options, QUIET), [options.rate, round(options.rate * options.seconds * 5)]]
     with ExitStack() as stack:
         if not (cluster := options.real):
             directory = stack.enter_context(controlplane.scratch_directory())
             kubeconfig = controlplane.start(directory, controllers=False)
             cluster = [f"{kubeconfig}", f"http://127.0.0.1:{int((directory / 'etcd.port').read_text())}"]
-        return _part(PAIRS, options.objects or 5_000, _bursts(options, QUIET, *RATES), options.runs, cluster)
+        return _part(PAIRS, options.objects or 5_000, bursts, options.runs, cluster)
 
 
 def _blocking(options: argparse.Namespace) -> dict[str, Any]:
@@ -146,6 +149,12 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--objects", type=int, help="default: a number that suits each part")
     parser.add_argument("--seconds", type=float, default=3.0, help="of events at each rate; default: 3")
+    parser.add_argument(
+        "--rate",
+        type=int,
+        default=SUSTAINED,
+        help="events per second of the busy watch on the real server, which lasts five times --seconds; default: %(default)s",
+    )
     parser.add_argument("--runs", type=int, default=3, help="of each row; default: 3")
     parser.add_argument("--cluster", type=int, default=500_000, help="objects of the large cluster; default: 500,000")
     parser.add_argument(
@@ -154,6 +163,8 @@ def _options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.real and "real" not in (options.part or ()):
         parser.error("--real is for --part real")
+    if options.rate <= QUIET:
+        parser.error(f"--rate must be above {QUIET}, which is always measured")
     return options
 
 

@@ -68,6 +68,13 @@ def _groups(results: dict[str, Any]) -> Iterator[tuple[str, str, Sequence[Bar]]]
                 )
             )
         yield f"CPU per event at {rate:,} per second (latency: median / 99th percentile)", "µs", bars
+        server_bars = [
+            (label, row[f"{rate}"]["server_cpu_us"], kind, "")
+            for row, label, kind in compared
+            if row[f"{rate}"].get("server_cpu_us")
+        ]
+        if server_bars:
+            yield f"API server's CPU per event at {rate:,} per second", "µs", server_bars
     yield (
         "Memory per object",
         "kB",

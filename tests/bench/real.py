@@ -2,7 +2,8 @@
 
 Only for a cluster that is thrown away afterwards, without controllers or pods of its own. An update writes an object's value to
 etcd once more, at the URL `ETCD`. The API server sends that on like any change, and is spared the milliseconds that a write costs it.
-The port that is printed answers `/go` and `/written` as that of `server.py` does.
+The port that is printed answers `/go` and `/written` as that of `server.py` does. `/server-cpu` returns the CPU seconds that
+the API server has used since the latest `/go`, or null unless `tests.controlplane` has started that server.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import socket
 import sys
 import time
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -22,6 +24,7 @@ from aiohttp import web
 from informer import connect
 from informer.client.http.api_client import send
 from tests.bench.objects import PODS, WORKLOADS, namespace
+from tests.bench.process import cpu_of
 
 _WRITERS = 16
 _PREFIXES = {"pods": b"/registry/pods", "workloads": b"/registry/bench.example.com/workloads"}
@@ -74,6 +77,9 @@ async def main(objects: int, kubeconfig: str, url: str) -> None:
     """Serve on a free port of the loopback until killed."""
     written: dict[str, float] = {}
     writers: list[asyncio.Task[None]] = []
+    pid_file = Path(kubeconfig).with_name("apiserver.pid")
+    server_pid = int(pid_file.read_text()) if pid_file.exists() else None
+    cpu_at_go = 0.0
 
     async def write(schedule: Iterator[tuple[float, bytes]]) -> None:
         for due, request in schedule:
@@ -83,6 +89,9 @@ async def main(objects: int, kubeconfig: str, url: str) -> None:
                 written[json.loads(await response.read())["header"]["revision"]] = sent
 
     async def go(request: web.Request) -> web.Response:
+        nonlocal cpu_at_go
+        if server_pid:
+            cpu_at_go = cpu_of(server_pid)
         puts, began = stored[request.match_info["resource"]], time.time()
         rate, count = int(request.query["rate"]), int(request.query["count"])
         schedule = ((began + number / rate, puts[number % objects]) for number in range(count))
@@ -95,6 +104,9 @@ async def main(objects: int, kubeconfig: str, url: str) -> None:
         written.clear()
         return answer
 
+    async def server_cpu(_: web.Request) -> web.Response:
+        return web.json_response(cpu_of(server_pid) - cpu_at_go if server_pid else None)
+
     async with aiohttp.ClientSession(url, raise_for_status=True) as etcd, asyncio.TaskGroup() as tasks:
         if not await _stored(etcd, _PREFIXES["pods"]):
             async with connect(kubeconfig) as api:
@@ -103,7 +115,7 @@ async def main(objects: int, kubeconfig: str, url: str) -> None:
         if any(len(puts) != objects for puts in stored.values()):
             raise RuntimeError(f"the cluster has other objects than the benchmark's {objects}; start an empty one")
         app = web.Application()
-        app.add_routes([web.get("/{resource}/go", go), web.get("/written", times)])
+        app.add_routes([web.get("/{resource}/go", go), web.get("/written", times), web.get("/server-cpu", server_cpu)])
         await (runner := web.AppRunner(app)).setup()
         await web.SockSite(runner, listener := socket.create_server(("127.0.0.1", 0))).start()
         print(listener.getsockname()[1], flush=True)

@@ -80,6 +80,9 @@ def _client_go(part: Results) -> str:
         *(line(f"Latency at {rate:,}/s, ms", f"{rate}", delay) for rate in rates),
         line(f"Rate reached of {rates[-1]:,}/s", f"{rates[-1]}", lambda costs: _number(costs.get("rate"))),
     ]
+    if any("server_cpu_us" in row.get(f"{rates[-1]}", {}) for row in part["rows"]):
+        label = f"API server's CPU time per event at {rates[-1]:,}/s, µs"
+        lines.append(line(label, f"{rates[-1]}", lambda costs: _number(costs.get("server_cpu_us"))))
     return table(["", *_COLUMNS], lines, _method(part, f" with {part['objects']:,} objects"))
 
 

@@ -133,6 +133,11 @@ COUNTED = (BARE_READER, PODS, PLAIN, CHECKED)
 
 QUIET, RATES = 50, (500, 2_000)
 """Events a second."""
+SUSTAINED = 600
+"""The highest rate that a real API server sustains for every client on the two cores of the published figures.
+
+Above it, the latency measures the server's backlog instead of the client.
+"""
 READS = (10, 1_000, 10_000, 100_000)
 QUARANTINED = (1, 100, 1_000, 10_000)
 KEYS = (10, 1_000, 100_000, 1_000_000)

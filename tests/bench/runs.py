@@ -46,10 +46,12 @@ class Server:
     Attributes:
         kubeconfig: leads to it.
         control: the URL of what brings updates.
+        real: whether it is a real API server.
     """
 
     kubeconfig: str
     control: str
+    real: bool = False
 
 
 @contextmanager
@@ -61,7 +63,7 @@ def serving(objects: int, real: Sequence[str] = ()) -> Iterator[Server]:
         with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as server:
             assert server.stdout is not None
             try:
-                yield Server(kubeconfig, f"http://127.0.0.1:{int(server.stdout.readline())}")
+                yield Server(kubeconfig, f"http://127.0.0.1:{int(server.stdout.readline())}", real=bool(real))
             finally:
                 server.kill()
 
@@ -108,20 +110,33 @@ def measure(row: Row, server: Server, objects: int, bursts: Bursts, *, counting:
     go = f"{server.control}/{row.spec.get('resource', 'pods')}/go"
     more = {"kubeconfig": server.kubeconfig, "go": go, "objects": objects, "bursts": bursts}
     figures: dict[str, Any] = once({**row.spec, **more}, counting=counting)
-    with urlopen(f"{server.control}/written", timeout=SECONDS) as answer:
-        written = json.load(answer)
+    if server.real and bursts:
+        rate, events = bursts[-1]
+        # The client has exited, so this includes the time that the server needed to send any backlog.
+        if (seconds := _get(server, "server-cpu")) is not None:
+            figures[f"{rate}"]["server_cpu_us"] = seconds / events * 1e6
+    written = _get(server, "written")
     for costs in figures.values():
         if len(handled := costs.pop("handled", {})) > 1:
             costs.update(delays(written, handled))
     return figures
 
 
+def _get(server: Server, path: str) -> Any:
+    with urlopen(f"{server.control}/{path}", timeout=SECONDS) as answer:
+        return json.load(answer)
+
+
 def delays(written: dict[str, float], handled: dict[str, float]) -> dict[str, float]:
-    """The delay from write to handler, and the rate that the writer has reached, from the times of each version."""
+    """The delay from write to handler, and the rate that was reached, from the times of each version.
+
+    The rate counts from the first write to the last handler call, so it drops if the writer, the server or the client
+    falls behind.
+    """
     waited = [(at - written[version]) * 1e3 for version, at in handled.items()]
     percentiles = statistics.quantiles(waited, n=100, method="inclusive")
-    sent = [written[version] for version in handled]
-    return {"median_ms": percentiles[49], "p99_ms": percentiles[98], "rate": (len(sent) - 1) / (max(sent) - min(sent))}
+    seconds = max(handled.values()) - min(written[version] for version in handled)
+    return {"median_ms": percentiles[49], "p99_ms": percentiles[98], "rate": (len(handled) - 1) / seconds}
 
 
 def compare(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
 import shutil
 import socket
 import ssl
@@ -215,11 +216,27 @@ def test_client_go_output_is_parsed_per_object_and_event():
 
 def test_latency_is_reported_as_median_and_99th_percentile():
     """When a benchmark has recorded the times at which each update was written and handled, it should report the median
-    and 99th percentile of the latency.
+    and 99th percentile of the latency, and a rate below the writer's if the handler falls behind.
     """
     written = {f"{number}": number / 100 for number in range(200)}
     handled = {f"{number}": number / 100 + number / 1e3 for number in range(101)}
-    assert runs.delays(written, handled) == pytest.approx({"median_ms": 50, "p99_ms": 99, "rate": 100})
+    assert runs.delays(written, handled) == pytest.approx({"median_ms": 50, "p99_ms": 99, "rate": 100 / 1.1})
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(2.0, {"server_cpu_us": 1000.0}), (None, {})])
+def test_server_cpu_time_is_divided_by_the_events_of_the_last_burst(
+    seconds: float | None, expected: dict[str, float], monkeypatch: pytest.MonkeyPatch
+):
+    """When the CPU time of a real API server is known, it should be reported per event of the last burst."""
+    monkeypatch.setattr(runs, "once", lambda *_, **__: {"50": {}, "800": {}})
+    monkeypatch.setattr(runs, "_get", lambda _, path: {"server-cpu": seconds, "written": {}}[path])
+    figures = runs.measure(PAIRS[0], runs.Server("", "", real=True), 5, [[50, 100], [800, 2000]])
+    assert figures == {"50": {}, "800": expected}
+
+
+def test_cpu_time_by_process_id_agrees_with_the_process_itself():
+    """When the CPU time of a process is read by its ID, it should equal that process's own count, rounded to ticks."""
+    assert process.cpu() - 0.03 <= process.cpu_of(os.getpid()) <= process.cpu()
 
 
 def test_running_some_benchmarks_keeps_the_results_of_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -299,6 +316,21 @@ def test_missing_result_is_shown_as_not_measured():
     lines = report.page_tables({"real": part})["informers"].splitlines()
     assert "| Latency at 500/s, ms | 9.5 / 19 | not measured | 9.5 / 19 | not measured | 9.5 / 19 |" in lines
     assert lines[-1] == "One run with 5 objects; kube-informer 1.0, Python 3.11, 2026-01-01."
+
+
+def test_table_and_chart_show_the_reached_rate_and_the_server_cpu_time():
+    """When the results include the API server's CPU time, the table and the chart should show it for each client,
+    together with the rate that the client reached.
+    """
+    rows = [result(row.name) for row in PAIRS]
+    for number, row in enumerate(rows):
+        row["500"] |= {"server_cpu_us": 900.0 + number, "rate": 500.0 - 20 * number}
+    machine = {"release": "1.0", "python": "3.11", "date": "2026-01-01"}
+    results = {"real": {"machine": machine, "objects": 5, "bursts": [[500, 1]], "runs": 1, "rows": rows}}
+    table, drawn = report.page_tables(results)["informers"], chart.draw(results)
+    assert "| 500 | 480 | 460 | 440 | 420 |" in table
+    assert "| 900 | 901 | 902 | 903 | 904 |" in table
+    assert all(text in drawn for text in ("900 µs", "903 µs", "at 460/s"))
 
 
 def test_performance_docs_match_the_stored_benchmark_results():
