@@ -1,6 +1,6 @@
 """Tests of teardown.py that need no cluster, and run on virtual time.
 
-Install pytest, and run `pytest docs/examples/test_teardown.py`.
+Install the `testing` extra, and run `pytest docs/examples/test_teardown.py`.
 """
 
 import asyncio
