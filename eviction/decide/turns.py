@@ -22,6 +22,8 @@ _OVERLOADED_COST: Final = 1
 """Small, because an overload says nothing about the pod. If it were 0, a pod that always gets a 429, for example from a
 proxy, would starve the others."""
 
+_FAILURES: Final = frozenset({RefusalKind.TRANSIENT, RefusalKind.WEBHOOK_WAIT, RefusalKind.INVALID})
+
 
 @define
 class _Record:
@@ -36,7 +38,7 @@ class Turns:
     """Records the responses to one node's evictions, and orders its pods for the next attempt.
 
     Attributes:
-        has_progressed: Whether the current attempt has brought any pod's first rejection or its eviction. That can
+        has_progressed: Whether the current attempt evicted a pod, or a pod was rejected for the first time. That can
             happen only twice for each pod. An overload does not count.
     """
 
@@ -70,6 +72,6 @@ class Turns:
             record.was_rejected = True
 
     def failures(self) -> dict[PodRef, Refusal]:
-        """Return the pods whose most recent request had a transient failure, each with that failure."""
+        """Return the pods whose most recent request failed or was denied by admission control, with that response."""
         refusals = {pod: record.refusal for pod, record in self._records.items() if record.refusal is not None}
-        return {pod: refusal for pod, refusal in refusals.items() if refusal.kind is RefusalKind.TRANSIENT}
+        return {pod: refusal for pod, refusal in refusals.items() if refusal.kind in _FAILURES}
