@@ -84,3 +84,16 @@ async def test_status_that_quotes_a_large_object(sensitive: bool) -> None:
     assert raised.value.reason == "Invalid"
     assert len(str(raised.value)) < 1500
     assert ("aHVudGVy" in str(raised.value)) is not sensitive
+
+
+@pytest.mark.parametrize(("repeats", "text"), [(1, "spec.key in body must be of type uuid"), (20_000, "no Status")])
+async def test_rejected_string_of_a_sensitive_resource_is_hidden(repeats: int, text: str) -> None:
+    """When a schema rejects a string of a sensitive resource, it should leave that string out of the error."""
+    value = json.dumps('"hunter2' * repeats)
+    cause = {"field": "spec.key", "message": f"Invalid value: {value}: spec.key in body must be of type uuid: {value}"}
+    rejection = faults.status_answer(422, "Invalid", f'"a" is invalid: spec.key: {cause["message"]}', causes=[cause])
+    async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
+        server.faults.add(match(), rejection)
+        with pytest.raises(ApiError, match=text) as raised:
+            await request(api, "GET", PATH, timeout=10, sensitive=True)
+    assert "hunter2" not in f"{raised.value} {raised.value.causes}"
