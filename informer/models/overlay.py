@@ -137,6 +137,10 @@ class Overlay:
 
     def _inherited_fields(self, written: Any, read: Any, stored: Any) -> Iterator[str]:
         """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
+        if all(isinstance(value, list) for value in (written, read, stored)):
+            old = pair_with_stored(read, stored)
+            for n, m in pair_items(written, read).items():
+                yield from self._inherited_fields(written[n], *old[m])
         if not isinstance(written, dict) or self._origin_of(written):
             return
         at = Position((), written, read, stored)

@@ -233,3 +233,17 @@ async def test_guessed_item(server, caplog, fields, replace, expected, inherited
     stored = await edited(server, make("attrs", mounts=(list[Mount], REQUIRED)), {"mounts": mounts}, change)
     assert stored == {"mounts": [FIRST, TLS | expected]}
     assert [f"spec.mounts inherits {inherited}," in line for line in warnings(caplog)] == ([True] if inherited else [])
+
+
+async def test_guesses_in_nested_lists(server, caplog):
+    """When new items inherit different fields through lists of their own, it should warn of each field."""
+    Rule = make("attrs", "Rule", host=(str, ""), sources=(list[Source] | None, None))
+
+    def change(spec):
+        spec.rules = {key: [Rule(host="new", sources=[Source(kind="git")])] for key in "xy"}
+
+    rules = {key: [{"host": "old", "sources": [{"kind": "git", key: 1}]}] for key in "xy"}
+    await edited(server, make("attrs", rules=(dict[str, list[Rule]], REQUIRED)), {"rules": rules}, change)
+    first, second = warnings(caplog)
+    assert "inherits sources.x," in first
+    assert "inherits sources.y," in second
