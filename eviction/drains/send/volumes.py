@@ -61,12 +61,14 @@ class AttachmentFinder:
     Attributes:
         client: Sends the requests.
         list_error: The 403 or 404 with which the last list failed. None if it succeeded.
+        rejected_since: When the first of the consecutive rejected lists was requested.
         slots: Limits how many nodes check their volumes concurrently. Evictions have a separate limit, so they continue
             even if these requests hang.
     """
 
     client: Client
     list_error: ApiError | None = None
+    rejected_since: float = -math.inf
     slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(_NODES_AT_ONCE))
     _by_node: dict[str, set[str]] = field(factory=dict)
     _listed_at: float = -math.inf
@@ -93,6 +95,8 @@ class AttachmentFinder:
         except ApiError as error:
             if error.status not in _NOT_WORTH_RETRYING:
                 raise
+            if self.list_error is None:
+                self.rejected_since = began_at
             self.list_error = error
         else:
             self.list_error = None
@@ -155,7 +159,9 @@ class NodeVolumes:
         if self._has_listed or len(found.names) > found.may_stay:
             return found
         # An estimate is about to end the wait. The list's 403 or 404 may have been transient, so list once more.
-        await self._add_listed(node, since=asyncio.get_running_loop().time())
+        # The nodes without a known volume share one such list, so that a missing permission does not delay each of them.
+        since = asyncio.get_running_loop().time() if self._may_exist else self._finder.rejected_since
+        await self._add_listed(node, since=since)
         return await self.attached(node, staying, leaving) if self._has_listed else found
 
     async def _add_listed(self, node: Node, *, since: float) -> None:

@@ -121,11 +121,11 @@ async def test_forbidden_attachments_are_not_polled(
 
 
 async def test_nodes_share_the_repeated_list_of_attachments(server: Simulation, api: Any) -> None:
-    """When many nodes become empty together and the list is forbidden, it should not repeat the list for each node."""
+    """When many nodes have no volumes and the list is forbidden, it should repeat the list once for all of them."""
     nodes = server.nodes(20)
-    for node in nodes:
-        server.pod(node, node)
+    for number, node in enumerate(nodes):
+        server.pod(node, node, stops_after=number // 5)
     slow_rejection = faults.Together(faults.Delay(0.1), faults.Answer(403, "forbidden"))
     server.faults.add(match("list", ATTACHMENTS), slow_rejection, times=None)
     await drain(api, nodes)
-    assert len(server.lists(ATTACHMENTS)) <= 4
+    assert len(server.lists(ATTACHMENTS)) == 2
