@@ -3,7 +3,8 @@
 A Maintenance has `spec: {nodeSelector: {pool: blue}, drainTimeout: 10m}`. Every two
 seconds, the operator makes one pass over the whole cluster and records each node's
 progress in an annotation. When a Maintenance is deleted, the operator uncordons its
-nodes, except those that someone else had already cordoned.
+nodes, except those that someone else had already cordoned. A node with an unmanaged pod
+or an `emptyDir` volume is not drained, and the log says why.
 
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.
@@ -88,7 +89,13 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         # The index omits quarantined pods, but they are still running.
         invalid = [entry.to_dict() for entry in pods.lister.withheld()]
         here = [pod for pod in invalid if pod["spec"].get("nodeName") == node.name]
-        remaining = pods_to_evict([*pods_by_node[node.name], *here])
+        try:
+            remaining = pods_to_evict([*pods_by_node[node.name], *here])
+        except ValueError:  # an unmanaged pod or an emptyDir volume; the pass logs it
+            if SINCE in node.metadata.annotations:  # the node must not stay "drained"
+                patch = {"metadata": {"annotations": {STATE: "blocked"}}}
+                await context.patch_object(NODES, node.name, patch)
+            raise
 
         was_cordoned = node.get("spec", {}).get("unschedulable")
         if not was_cordoned or SINCE not in node.metadata.annotations:

@@ -94,8 +94,10 @@ async def report(
     waits_for_pods = not (progress.done or progress.detaching)
     # A strict drain reports the timeout for volumes as a failure.
     if progress.failed or (is_late and waits_for_pods):
-        message = f"needs attention: {message}"
-        if message != node.metadata.annotations.get(PROGRESS):
+        state = f"needs attention ({'failed' if progress.failed else 'late'})"
+        message = f"{state}: {message}"
+        # Warn once for each state, because Events are dropped if there are too many.
+        if not node.metadata.annotations.get(PROGRESS, "").startswith(state):
             context.event("DrainStuck", message, warning=True)
     await context.patch({"metadata": {"annotations": {PROGRESS: message}}})
 
@@ -153,8 +155,10 @@ async def run(
         current = await context.get(NODES, name)
         if current is None or await is_detaching(manager.api, current):
             return Requeue.after(5)  # the next step looks for volumes again
+        if not (await drainer.step(name, volume_timeout=volume_timeout)).done:
+            return Requeue.NOW  # a pod has arrived during that cluster-wide list
 
-        # The next step cannot be undone, so check that the cache was not outdated.
+        # A switch-off cannot be undone, so check that the cache was not outdated.
         pool = await context.get(
             NODEPOOLS, pool_name, namespace=namespace, model=NodePool
         )

@@ -91,7 +91,7 @@ async def run(
     async def drain(node: KubeObject, deadline: Deadline) -> Requeue:
         if not node.get("spec", {}).get("unschedulable"):
             await eviction.cordon(api, node.name)
-            return Requeue.NOW  # cordon the other nodes before any pod moves
+            return Requeue.NOW  # cordon the other nodes before these pods move
         remaining = eviction.pods_to_evict(by_node[node.name])
         if deadline.expired:
             if remaining:

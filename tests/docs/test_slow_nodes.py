@@ -151,3 +151,12 @@ async def test_blocking_pass_goes_on_without_a_response(one_pass, fault, server)
         requeue = await asyncio.to_thread(one_pass, partial(load("throttle: evict")["evict"], ImpatientApi(api)))
     assert [pod for _, _, pod in server.evicted] == others
     assert requeue.delay <= 30
+
+
+async def test_maintenance_withdraws_drained_for_a_pod_that_it_may_not_evict(server):
+    """When a pod with an emptyDir volume arrives on a drained node, it should mark the node as blocked."""
+    async with server.api_client() as api, running(run_maintenance(server, api)):
+        for state in ("drained", "blocked"):
+            await asyncio.sleep(10)
+            assert server.get(NODES, "n0")["metadata"]["annotations"]["example.test/maintenance"] == state
+            server.pod("n0", volumes=[{"name": "scratch", "emptyDir": {}}])

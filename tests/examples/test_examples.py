@@ -22,7 +22,7 @@ from prometheus_client import CollectorRegistry
 from eviction import Deadline, PassResults
 from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from informer.resources import EVENTS
+from informer.resources import EVENTS, VOLUME_ATTACHMENTS
 from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, NODES, PODS
 from tests.eviction.drains.simulation import Simulation
@@ -227,6 +227,27 @@ async def test_blocked_machine_stays_on_while_a_volume_detaches_late() -> None:
         assert off == {}
         await asyncio.sleep(10)
         assert (server.attached, list(off)) == ({}, ["n0"])
+
+
+async def test_pod_that_arrives_during_the_last_checks_keeps_the_machine_on() -> None:
+    """When a pod arrives while the example NodePool operator lists the attachments, it should not switch off under it."""
+    async with retiring(replicas=0) as (server, off):
+        server.faults.add(match("list", VOLUME_ATTACHMENTS), faults.Delay(2), times=None)
+        await asyncio.sleep(3)
+        server.pod("n0", stops_after=30)
+        await asyncio.sleep(25)
+        assert off == {}
+        await asyncio.sleep(25)
+        assert list(off) == ["n0"]
+
+
+async def test_late_drain_warns_once_for_each_timeout() -> None:
+    """When a late drain keeps making progress, the example NodePool operator should not warn at every change."""
+    async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout="10s") as (server, _):
+        for number in range(1, 4):
+            server.pod("n0", f"app{number}", stops_after=8 * number, detaches_after=999)
+        await asyncio.sleep(60)
+        assert sorted("still attached" in message for message in warning_events(server)) == [False, True]
 
 
 # ---------------------------------------------------------------------- collector.py
