@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import random
 import re
 import traceback
 from collections import Counter
@@ -31,7 +32,7 @@ import pytest
 from attrs import Factory, define, frozen
 from prometheus_client import CollectorRegistry
 
-from informer import InformerFactory, InformerOptions, Resource
+from informer import InformerFactory, InformerOptions, NotSyncedError, Resource
 from informer.controller import Manager
 from informer.resources import EVENTS, LEASES
 from informer.testing import End, FakeApiServer, RecordedRequest, StatusError, faults, match, now, run
@@ -232,6 +233,7 @@ class Stage:
     async def play(self) -> None:
         """Play the scene, and raise if the program fails it."""
         example = self.example
+        random.seed(self.scene.title)  # for the jitter of retries
         self.directory.mkdir()
         example.directory = self.directory
         example.output = []
@@ -413,7 +415,7 @@ def _describe(error: BaseException) -> str:
 def _failure(check: Callable[[], None]) -> Exception | None:
     try:
         check()
-    except (AssertionError, LookupError, StatusError) as error:  # the last two: a field or an object is missing
+    except (AssertionError, LookupError, StatusError, NotSyncedError) as error:  # a field, object or cache is missing
         return error
     return None
 
