@@ -18,6 +18,7 @@ from eviction.decide.pods import PodRef
 from eviction.decide.refusal import Refusal, RefusalKind
 
 _PROCESSED_COST: Final = 10
+"""The cost of a request with any result other than an overload."""
 _OVERLOADED_COST: Final = 1
 """Small, because an overload says nothing about the pod. If it were 0, a pod that always gets a 429, for example from a
 proxy, would starve the others."""
@@ -51,7 +52,7 @@ class Turns:
         self._records = {pod: self._records.get(pod, _Record()) for pod in pods}
         if follows_failure:
             return sorted(pods, key=lambda pod: self._records[pod].cost)
-        # No pod was left out, so a pod that has been blocked for hours owes the others no more than one turn.
+        # Cap the costs while the server is healthy. Otherwise a long-blocked pod would stay last in the next overload.
         for record in self._records.values():
             record.cost = min(record.cost, _PROCESSED_COST)
         return pods
