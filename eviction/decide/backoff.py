@@ -37,6 +37,7 @@ temporary.
 
 _SETTLING: Final = frozenset({RefusalKind.BUDGET_NOT_OBSERVED, RefusalKind.NAMESPACE_TERMINATING})
 _UNAUTHORIZED: Final = 401
+_FORBIDDEN: Final = 403
 _TOO_MANY_REQUESTS: Final = 429
 
 
@@ -46,6 +47,11 @@ def needs_human(refusal: Refusal) -> bool:
     A 401 does not count, because the next attempt may use a fresh token in place of an expired one.
     """
     return refusal.kind in NEEDS_HUMAN and refusal.status != _UNAUTHORIZED
+
+
+def is_forbidden(refusal: Refusal) -> bool:
+    """Return whether the server has denied the request with a 403, other than a temporary one such as a webhook's."""
+    return refusal.status == _FORBIDDEN and needs_human(refusal)
 
 
 def requested_wait(refusal: Refusal) -> float | None:
@@ -72,12 +78,25 @@ class Attempt(Protocol):
     Attributes:
         attempts: The number of consecutive rejected attempts, including this one.
         earlier_failures: The number of consecutive attempts before this one that had a transient failure.
+        follows_temporary: Whether the previous attempt had a rejection that needs no person.
+        follows_forbidden: Whether the previous attempt had a 403, not counting attempts that an overload ended without one.
         draw: The random number for the jitter, once `BackoffPolicy` has drawn it.
     """
 
     attempts: int
     earlier_failures: int
+    follows_temporary: bool
+    follows_forbidden: bool
     draw: float | None
+
+
+def _may_be_restarting(refusal: Refusal, attempt: Attempt) -> bool:
+    """Return whether this may be the 403 of an API server that has restarted, and has not yet loaded the RBAC rules."""
+    if (
+        attempt.follows_forbidden
+    ):  # Retrying a lasting 403 early would take an overloaded server's time from other nodes.
+        return False
+    return is_forbidden(refusal) and attempt.follows_temporary
 
 
 @frozen(kw_only=True)
@@ -129,7 +148,8 @@ class BackoffPolicy:
 
     def _own_wait(self, refusal: Refusal, attempt: Attempt) -> float:
         if needs_human(refusal):
-            return self.longest
+            # Backoff does not apply, because the failures during a restart may already have raised it to its cap.
+            return self.interval if _may_be_restarting(refusal, attempt) else self.longest
         if refusal.kind in _SETTLING:
             return min(SETTLING_SECONDS, self.interval)
         if is_transient(refusal):
