@@ -127,11 +127,12 @@ class PodRef:
 def pods_to_evict(
     pods: Iterable[PodLike], /, *, force: bool = False, delete_emptydir_data: bool = False
 ) -> list[PodRef]:
-    """Select the pods of a node that `kubectl drain --ignore-daemonsets` would evict.
+    """Select the pods of a node to evict, much as `kubectl drain --ignore-daemonsets` does.
 
     DaemonSet pods are skipped because they would be recreated immediately, and static pods are skipped because they
     cannot be evicted. As in kubectl, if evicting any pod would lose the pod or its data permanently, the call fails
-    for the whole node unless an argument allows that loss.
+    for the whole node unless an argument allows that loss. Unlike kubectl, this also skips the pods of an OpenKruise
+    DaemonSet, and of a DaemonSet that has been deleted.
 
     Args:
         pods: The complete pod objects of the node, as an informer's objects, a client's `V1Pod`s or dicts. With
@@ -171,7 +172,7 @@ def stays(pod: PodLike) -> bool:
     """Return whether every drain skips the pod, because it is a static pod or an unfinished DaemonSet pod."""
     annotations = read(pod, "metadata", "annotations") or {}
     # The dynamic client has the annotations as attributes, which `in` does not find.
-    if _MIRROR in annotations or isinstance(getattr(annotations, _MIRROR, None), str):
+    if _MIRROR in annotations or isinstance(_attribute(annotations, _MIRROR), str):
         return True
     return is_daemon(pod)
 
@@ -215,8 +216,8 @@ def _hides_emptydir(pod: PodLike) -> bool:
 
     Such a pod is selected nevertheless, because an error would stop the drains of programs that rely on that.
     """
-    wrapped = getattr(pod, "obj", None)
-    if not isinstance(wrapped, dict) or _has_emptydir(pod):
+    wrapped = _pykube_content(pod)
+    if wrapped is None or _has_emptydir(pod):
         return False
     return _has_emptydir(wrapped) and not _finished(wrapped)
 
@@ -263,9 +264,15 @@ def read(holder: Any, *path: str) -> Any:
 
 def unwrap(holder: Any) -> Any:
     """Return the dict inside an object of pykube-ng, which has no `spec` or `status`, and any other object as it is."""
-    content = getattr(holder, "obj", None)
-    is_hidden = isinstance(content, dict) and read(holder, "spec") is None and read(holder, "status") is None
+    content = _pykube_content(holder)
+    is_hidden = content is not None and read(holder, "spec") is None and read(holder, "status") is None
     return content if is_hidden else holder
+
+
+def _pykube_content(holder: Any) -> dict[str, Any] | None:
+    """Return the dict in which an object of pykube-ng keeps its fields, or None for any other object."""
+    content = _attribute(holder, "obj")
+    return content if isinstance(content, dict) else None
 
 
 def identity(holder: Any) -> tuple[str, str, str]:
@@ -281,10 +288,10 @@ def identity(holder: Any) -> tuple[str, str, str]:
 def _step(holder: Any, name: str) -> Any:
     snake = _CAMEL.sub("_", name).lower()
     # An informer's object is a Mapping too, but its attributes are tried first because they are already decoded.
-    if isinstance(holder, Mapping) and not hasattr(holder, "metadata"):
+    if isinstance(holder, Mapping) and _attribute(holder, "metadata") is None:
         return holder.get(name, holder.get(snake))
     for attribute in (name, snake):
-        if (value := getattr(holder, attribute, None)) is not None and not callable(value):
+        if (value := _attribute(holder, attribute)) is not None and not callable(value):
             return value
     if hasattr(type(holder), "__getitem__"):
         try:
@@ -292,6 +299,13 @@ def _step(holder: Any, name: str) -> Any:
         except (KeyError, TypeError):
             return None
     return None
+
+
+def _attribute(holder: Any, name: str) -> Any:
+    try:
+        return getattr(holder, name, None)
+    except KeyError:  # from a `__getattr__` that looks up a dict's keys
+        return None
 
 
 def _text(value: Any) -> str:

@@ -768,3 +768,14 @@ def test_objects_of_pykube_are_read_in_full(world: IndexHarness, phase: str, ver
     world.index.set(SimpleNamespace(metadata=budget()["metadata"], obj=budget()))
     wrapped = SimpleNamespace(metadata=metadata, obj={"metadata": metadata, "status": {"phase": phase}})
     assert world.index.verdict(wrapped) == verdict
+
+
+def test_dict_whose_keys_are_attributes_is_read(world: IndexHarness) -> None:
+    """When a PDB and a pod raise KeyError for an unknown attribute, it should predict the same as for plain dicts."""
+
+    class Dotted(dict):
+        __getattr__ = dict.__getitem__
+
+    metadata = {"name": "web-0", "namespace": "default", "uid": "u", "labels": WEB}
+    world.index.set(Dotted(budget()))
+    assert world.index.verdict(Dotted(metadata=Dotted(metadata), status=Dotted(phase="Running"))) == "blocked"
