@@ -84,6 +84,15 @@ class State(Generic[T]):
         item = self.items.get(key)
         return self.quarantined.get(key) if item is None else item
 
+    def keys_have_namespaces(self) -> bool:
+        """Return whether there are objects and their keys have namespaces, which those of a custom source may lack."""
+        if "" in self.namespaces:
+            return False
+        try:
+            return bool(self.namespaces) or "/" in next(iter(self.quarantined), "")
+        except RuntimeError:  # the event loop changed the dict between `iter` and `next`
+            return False
+
     def put(self, item: Item[T]) -> None:
         """Store and index a valid object, replacing any previous object with its key."""
         key = item.key
