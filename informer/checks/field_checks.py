@@ -32,6 +32,7 @@ __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "q
 
 # The number of objects in which `MisspeltPaths` looks for similar field names.
 _EXAMPLES = 3
+_TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
 
 
 class Check(Protocol):
@@ -225,6 +226,33 @@ class MisspeltPaths(UnseenPaths):
     def names(self) -> Mapping[str, str]:
         """Return the similar field name for each path that looks misspelled."""
         return {path: self._similar[path] for path in self._left if path in self._similar}
+
+
+class UnprefixedPaths:
+    """Tracks the paths that seem to lack `spec.` or `status.`, because an object has the field there.
+
+    The field may be rare, so every object is searched. That costs nothing for a path that starts with a usual field.
+    """
+
+    def __init__(self, checks: Iterable[FieldCheck]) -> None:
+        self._left = {check.path: check.steps for check in checks if check.steps[0] not in _TOP_LEVEL_FIELDS}
+        self._prefixed: dict[str, str] = {}
+
+    def look_into(self, raw: bytes) -> None:
+        """Look for each path under this object's `spec` and `status`."""
+        if not self._left:
+            return
+        for path, steps in [*self._left.items()]:
+            if _find(raw, steps[:1]):  # The kind has such a top-level field, as a ConfigMap has `data`.
+                del self._left[path]
+                continue
+            for prefixed in (("spec", *steps), ("status", *steps)):
+                if path not in self._prefixed and any(not found.wanted for found in _find(raw, prefixed)):
+                    self._prefixed[path] = path_text(prefixed)
+
+    def names(self) -> Mapping[str, str]:
+        """Return the full path for each path that seems to lack its prefix."""
+        return {path: prefixed for path, prefixed in self._prefixed.items() if path in self._left}
 
 
 def _similar_name(raw: bytes, steps: Steps) -> str:
