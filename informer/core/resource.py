@@ -107,8 +107,8 @@ class Resource:
         plural: The lower-case plural that appears in URL paths, such as `nodepools`.
         kind: The kind, such as `NodePool`. It is optional: where a kind is needed, it is looked up by API discovery.
         namespaced: False for a cluster-scoped resource.
-        sensitive: Whether the objects' values must be kept out of logs, the quarantine and metrics. It is always
-            true for core Secrets.
+        sensitive: Whether the library keeps the objects' values out of its logs, the quarantine and metrics. It is
+            always true for core Secrets. docs/degraded-mode.md lists the limits, under "Sensitive values".
 
     Raises:
         ValueError: The version or plural is empty, or a part is not a lower-case name that can appear in a URL path.

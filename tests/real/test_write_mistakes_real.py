@@ -7,6 +7,7 @@ import uuid
 import pytest
 
 from informer import ApiError, Resource
+from informer.client.http import single_request
 from informer.controller import Condition
 from informer.resources import CONFIG_MAPS, SECRETS
 from informer.testing import FakeApiServer
@@ -126,3 +127,32 @@ async def test_new_mount_inherits_a_sub_path(core, context, caplog):
     stored = await context.edit(widgets, "w", change, model=model)
     assert stored["spec"]["mounts"] == [mounts[0], {"name": "tls", "mountPath": "/tls", "subPath": "b"}]
     assert sum("spec.mounts inherits subPath," in line for line in warnings(caplog)) == 1
+
+
+async def test_rejected_sensitive_custom_resource_is_not_quoted(core):
+    """When the server's rejection of a create or an apply quotes a value, it should be hidden for a sensitive resource."""
+    resource = Resource(f"g{uuid.uuid4().hex[:10]}.test", "v1", "gadgets", kind="Gadget")
+    strict = {"type": "string", "pattern": "^ok$"}
+    definition = crd(group=resource.group)
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = {
+        "token": strict,
+        "data": {"type": "object", "additionalProperties": strict},
+        "keys": {"type": "array", "items": {"type": "string"}, "x-kubernetes-list-type": "set"},
+    }
+    await core.install(definition, resource)
+    head = {"apiVersion": resource.api_version, "metadata": {"name": "a"}}
+    as_apply = {"content_type": "application/apply-patch+yaml", "query": {"fieldManager": "test"}}
+    writes = [("POST", resource.path("default"), {**head, "other": "hunter2"}, {})]
+    for fields in ({"token": "hunter2"}, {"data": {"a b": "hunter2"}}, {"keys": ["hunter2"] * 2}):
+        body = {**head, "kind": "Gadget", **fields}
+        writes += [
+            ("POST", resource.path("default"), body, {}),
+            ("PATCH", resource.path("default", "a"), body, as_apply),
+        ]
+    for method, path, body, options in writes:
+        for sensitive in (False, True):
+            with pytest.raises(ApiError) as caught:
+                await single_request.request(
+                    core.client, method, path, body=body, timeout=30, sensitive=sensitive, **options
+                )
+            assert ("hunter2" in repr(vars(caught.value))) is not sensitive, (method, body)

@@ -165,6 +165,48 @@ def test_rejected_secret_patch_leaks_no_values(size):
     assert [(cause["reason"], cause["field"]) for cause in error.causes] == [("FieldValueInvalid", "patch")]
 
 
+def sensitive_error(field, message):
+    status = {
+        "message": f'Token "t" is invalid: {field}: {message}',
+        "details": {"causes": [{"field": field, "message": message}]},
+    }
+    return transport.status_error(WHAT, 422, json.dumps(STATUS | status).encode(), {}, sensitive=True)
+
+
+@pytest.mark.parametrize("field", ["token", "data.a b", "data[a]", "spec.type", "spec.metadata.name", "keys[1]"])
+@pytest.mark.parametrize(
+    "message",
+    [
+        'Invalid value: "hunter2": must be of type byte: "hunter2"',
+        'Duplicate value: {"k":"hunter2"}',
+        'duplicate entries for key [="hunter2"]',
+        """Object 'Kind' is missing in '{"a": "hunter2"}' ({"a": "hunter2" ...)""",
+    ],
+)
+def test_rejected_value_of_a_sensitive_resource_is_hidden(field, message):
+    """When the server quotes a value of a sensitive resource, the error should name the field but not the value."""
+    error = sensitive_error(field, message)
+    assert "hunter2" not in repr(vars(error))
+    assert field in str(error)
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("metadata.name", "B_"),
+        ("type", "a/b"),
+        ("data[a b]", "a b"),
+        ("data[.dockercfg]", "<secret contents redacted>"),
+    ],
+)
+def test_rejected_name_of_a_secret_is_shown(field, value):
+    """When the server rejects a Secret without quoting its data, the error should keep the whole message."""
+    message = f'Invalid value: "{value}": not allowed'
+    error = sensitive_error(field, message)
+    assert str(error).endswith(f"{field}: {message}")
+    assert error.causes[0]["message"] == message
+
+
 # ---------------------------------------------------------------------- the request
 
 
