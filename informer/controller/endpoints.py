@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 @asynccontextmanager
 async def serving(
-    port: int, probes: Mapping[str, Callable[[], tuple[int, str]]], registry: CollectorRegistry
+    host: str | None, port: int, probes: Mapping[str, Callable[[], tuple[int, str]]], registry: CollectorRegistry
 ) -> AsyncIterator[None]:
     """Run an HTTP server during the block. It serves `/metrics`, and each probe's status code and text at its path.
 
     Raises:
-        OSError: The port cannot be bound.
+        OSError: The address or the port cannot be bound.
     """
     from aiohttp import web  # noqa: PLC0415 - keeps `import informer.controller` fast
     from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415
@@ -37,9 +37,11 @@ async def serving(
     try:
         await runner.setup()
         try:
-            await web.TCPSite(runner, port=port).start()
+            await web.TCPSite(runner, host=host, port=port).start()
         except OSError as error:
             advice = f"the Manager serves its probes and metrics on port {port}; pass another port=, or port=None for no server"
+            if host:
+                advice += f"; host={host!r} must be an address of this machine, without a port"
             if error.errno is None:
                 raise OSError(f"{error}; {advice}") from None
             raise OSError(error.errno, f"{error.strerror}; {advice}") from None

@@ -899,3 +899,30 @@ async def test_liveness_probe_succeeds_during_graceful_shutdown(server: FakeApiS
                 assert (response.status, ended) == (200, [])
         await stopping
     assert ended == [True]
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(("options", "expected"), [({}, [True, True]), ({"host": "127.0.0.1"}, [True, False])])
+async def test_host_restricts_the_http_server(server: FakeApiServer, unused_tcp_port: int, options, expected) -> None:
+    """When a manager has a `host`, it should listen only on that address, and otherwise on all addresses."""
+
+    async def listens_on(address: str) -> bool:
+        with suppress(aiohttp.ClientConnectorError):
+            async with aiohttp.request("GET", f"http://{address}:{unused_tcp_port}/metrics") as response:
+                await response.read()
+                return response.ok
+        return False
+
+    async with server.api_client() as api:
+        async with Manager("a", api=api, leader_election=False, port=unused_tcp_port, handle_signals=False, **options):
+            assert [await listens_on(one) for one in ("127.0.0.1", "127.0.0.2")] == expected
+
+
+async def test_unusable_host_is_named(server: FakeApiServer, unused_tcp_port: int) -> None:
+    """When `host` is not a string or cannot be bound, the error should name that argument."""
+    with pytest.raises(TypeError, match="host must be a string"):
+        Manager("a", leader_election=False, host=8080)
+    async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
+        options = {"host": "127.0.0.1", "port": unused_tcp_port, "handle_signals": False}
+        with pytest.raises(OSError, match="host='127.0.0.1' must be an address of this machine"):
+            await Manager("a", api=api, leader_election=False, **options).start()
