@@ -9,8 +9,8 @@ or an `emptyDir` volume is not drained, and the log says why.
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.
 
-It needs the RBAC permissions `list` and `watch` on maintenances, nodes and pods,
-`patch` on nodes, and `create` on `pods/eviction`.
+Call `run` with a `Manager`. It needs the RBAC permissions `list` and `watch` on
+maintenances, nodes and pods, `patch` on nodes, and `create` on `pods/eviction`.
 """
 
 from __future__ import annotations
@@ -121,6 +121,8 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         for attempt in result.results:
             if attempt.outcome is Outcome.EVICTED:
                 log.info("%s: evicted %s", node.name, attempt.pod.key)
+        if result.blocked:
+            log.warning("%s", result.message)
         return result.requeue
 
     def timeouts_for(node: KubeObject) -> list[timedelta]:

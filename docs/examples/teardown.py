@@ -7,14 +7,16 @@ Another controller must hold each NodePool with a finalizer, and remove its mach
 Each eviction is logged at INFO. A pod that tolerates the cordon can return to its node
 and be evicted in every pass; use a `Drainer` for such pods.
 
-Call `run` with a client from `informer.connect()`. It needs the RBAC permissions `list`
-and `watch` on NodePools, nodes and pods, `patch` on nodes, and `create` on
-`pods/eviction`. Run one replica, because there is no leader election.
+Run `python teardown.py NAMESPACE [KNOWN_BAD_KEY ...]`, and stop it with Ctrl-C. It
+needs the RBAC permissions `list` and `watch` on NodePools, nodes and pods, `patch` on
+nodes, and `create` on `pods/eviction`. Run one replica, as there is no leader election.
 """
 
+import argparse
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -27,6 +29,7 @@ from informer.resources import NODES, PODS
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 POOL = "hypershift.openshift.io/nodePool"
+IDLE_SECONDS = 10  # the longest pause between two passes
 Drain = Callable[[KubeObject, Deadline], Awaitable[Requeue]]
 log = logging.getLogger("teardown")
 utc_now = partial(datetime.now, UTC)
@@ -69,7 +72,7 @@ async def one_pass(
             await asyncio.wait([visits.create_task(visit(node))], timeout=1)
     for name, error in results.errors.items():
         log.warning("%s: %s", name, error)
-    results.add("new work", Requeue.after(10))
+    results.add("new work", Requeue.after(IDLE_SECONDS))
     return results.requeue  # the earliest one
 
 
@@ -112,4 +115,28 @@ async def run(
             await each.wait_for_sync(timeout=60)
         while True:
             requeue = await one_pass(pools.lister, nodes.lister, drain, now)
-            await asyncio.sleep(requeue.delay or 0)
+            delay = requeue.delay  # None means that no requeue was requested
+            await asyncio.sleep(IDLE_SECONDS if delay is None else delay)
+
+
+async def main(namespace: str, known_bad: set[str]) -> None:
+    async with informer.connect() as api:
+        log.info("watching the NodePools in %s", namespace)
+        await run(api, namespace, known_bad)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Drain terminating NodePools.")
+    parser.add_argument("namespace", help="the namespace of the NodePools")
+    parser.add_argument(
+        "known_bad", nargs="*", default=[], help="NAMESPACE/NAME of a NodePool to skip"
+    )
+    arguments = parser.parse_args()
+    if not arguments.namespace:
+        parser.error("namespace must not be empty")
+    for key in arguments.known_bad:
+        if not key.startswith(f"{arguments.namespace}/"):  # it would protect nothing
+            parser.error(f"the key {key!r} must start with '{arguments.namespace}/'")
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(arguments.namespace, set(arguments.known_bad)))

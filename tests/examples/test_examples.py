@@ -380,9 +380,9 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
 # ---------------------------------------------------------------------- maintenance.py
 
 
-async def test_maintenance_paces_each_node_separately() -> None:
+async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureFixture) -> None:
     """When the example maintenance operator drains several nodes in one reconcile loop, each node should keep its own
-    schedule. A blocked eviction is retried every 30 s, although the loop runs about every 2 s.
+    schedule. A blocked eviction is retried and logged every 30 s, although the loop runs about every 2 s.
     """
     program = example("maintenance")
 
@@ -414,6 +414,7 @@ async def test_maintenance_paces_each_node_separately() -> None:
                 [0, 30, 60, 90], abs=1
             )
             assert [writes(f"n{number}") for number in range(4)] == [[0, 2], [0], [0, 11], []]
+            assert sum("disruption budget blocked" in message for message in caplog.messages) == 4
 
             server.delete(program.MAINTENANCES, "blocked")
             await asyncio.sleep(10)

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import runpy
+import signal
+import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from eviction import Requeue
 from informer.testing import FakeApiServer, now
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.docs.scenes import Change, Example
-from tests.examples.test_examples import NODEPOOLS, example, running
+from tests.examples.test_examples import EXAMPLES, NODEPOOLS, example, running
 
 
 def add_pool(server: FakeApiServer, name: str, timeout: str = "1h", *, terminating: bool = True) -> None:
@@ -58,6 +62,51 @@ async def test_all_nodes_are_cordoned_first_whatever_a_pool_is_called() -> None:
         async with running(example("teardown").run(api, "default", set())):
             await asyncio.sleep(5)
         assert [request.plural for request in server.requests if request.name] == ["nodes", "nodes", "pods", "pods"]
+
+
+async def test_pass_without_a_requeue_causes_no_hot_loop() -> None:
+    """When a pass requests no requeue, the example should wait ten seconds for the next one."""
+    program, results = example("teardown"), [Requeue.DONE] * 3
+
+    async def one_pass(*_):
+        return results.pop()
+
+    program.one_pass = one_pass
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        async with running(program.run(api, "default", set())):
+            await asyncio.sleep(25)
+    assert not results
+
+
+@pytest.mark.long
+@pytest.mark.real_time
+async def test_script_drains_until_ctrl_c(tmp_path, monkeypatch) -> None:
+    """When the example runs as a script, it should skip a known-bad pool, log an eviction, and exit quietly on Ctrl-C."""
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, asyncio.timeout(120):
+        evictions = FakeEvictions(server)
+        for name in ("excluded", "free"):
+            add_pool(server, name, "0s")
+        monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, EXAMPLES / "teardown.py", "default", "default/excluded"),
+            stderr=asyncio.subprocess.PIPE,
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a background job ignores the signal
+        )
+        try:
+            await process.stderr.readuntil(b"INFO free: evicted default/free\n")
+        finally:
+            process.send_signal(signal.SIGINT)
+            _, rest = await process.communicate()
+    assert (process.returncode, rest, len(evictions.evicted)) == (0, b"", 1)
+
+
+@pytest.mark.parametrize("arguments", [[], [""], ["clusters", "pool-b"], ["clusters", "other/pool-b"]])
+def test_script_rejects_unsafe_arguments(tmp_path, monkeypatch, arguments) -> None:
+    """When the namespace is missing, or a known-bad key cannot match, the script should exit with a usage error."""
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "missing"))
+    monkeypatch.setattr(sys, "argv", ["teardown.py", *arguments])
+    with pytest.raises(SystemExit, match="2"):
+        runpy.run_path(str(EXAMPLES / "teardown.py"), run_name="__main__")
 
 
 class TestTeardown(Example):
