@@ -15,6 +15,7 @@ nodes, and `create` on `pods/eviction`. Run one replica, as there is no leader e
 import argparse
 import asyncio
 import logging
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -134,9 +135,9 @@ if __name__ == "__main__":
     arguments = parser.parse_args()
     if not arguments.namespace:
         parser.error("namespace must not be empty")
-    for key in arguments.known_bad:
-        if not key.startswith(f"{arguments.namespace}/"):  # it would protect nothing
-            parser.error(f"the key {key!r} must start with '{arguments.namespace}/'")
+    for key in arguments.known_bad:  # a malformed key would leave its pool unprotected
+        if not re.fullmatch(f"{re.escape(arguments.namespace)}/[a-z0-9.-]+", key):
+            parser.error(f"each key must be {arguments.namespace}/NAME, not {key!r}")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     with suppress(KeyboardInterrupt):
         asyncio.run(main(arguments.namespace, set(arguments.known_bad)))

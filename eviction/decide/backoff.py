@@ -79,7 +79,7 @@ class Attempt(Protocol):
         attempts: The number of consecutive rejected attempts, including this one.
         earlier_failures: The number of consecutive attempts before this one that had a transient failure.
         follows_temporary: Whether the previous attempt had a rejection that needs no person.
-        follows_forbidden: Whether the previous attempt had a 403, not counting attempts that an overload ended without one.
+        follows_forbidden: Whether an earlier attempt had a 403, and every attempt since then has met an overload.
         draw: The random number for the jitter, once `BackoffPolicy` has drawn it.
     """
 
@@ -92,9 +92,8 @@ class Attempt(Protocol):
 
 def _may_be_restarting(refusal: Refusal, attempt: Attempt) -> bool:
     """Return whether this may be the 403 of an API server that has restarted, and has not yet loaded the RBAC rules."""
-    if (
-        attempt.follows_forbidden
-    ):  # Retrying a lasting 403 early would take an overloaded server's time from other nodes.
+    # Retrying a lasting 403 early would take an overloaded server's time from other nodes.
+    if attempt.follows_forbidden:
         return False
     return is_forbidden(refusal) and attempt.follows_temporary
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
@@ -40,7 +41,7 @@ async def serving(
             await web.TCPSite(runner, host=host, port=port).start()
         except OSError as error:
             advice = f"the Manager serves its probes and metrics on port {port}; pass another port=, or port=None for no server"
-            if host:
+            if host and error.errno != errno.EADDRINUSE:
                 advice += f"; host={host!r} must be an address of this machine, without a port"
             if error.errno is None:
                 raise OSError(f"{error}; {advice}") from None

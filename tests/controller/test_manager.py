@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import signal
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
@@ -918,11 +920,14 @@ async def test_host_restricts_the_http_server(server: FakeApiServer, unused_tcp_
             assert [await listens_on(one) for one in ("127.0.0.1", "127.0.0.2")] == expected
 
 
-async def test_unusable_host_is_named(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When `host` is not a string or cannot be bound, the error should name that argument."""
+async def test_unusable_host_is_named(server: FakeApiServer, unused_tcp_port: int, monkeypatch) -> None:
+    """When `host` is not a string or not a local address, the error should name it, but not if the port is just busy."""
     with pytest.raises(TypeError, match="host must be a string"):
         Manager("a", leader_election=False, host=8080)
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         options = {"host": "127.0.0.1", "port": unused_tcp_port, "handle_signals": False}
+        with pytest.raises(OSError, match="port=None for no server$"):
+            await Manager("a", api=api, leader_election=False, **options).start()
+        monkeypatch.setattr("aiohttp.web.TCPSite.start", Mock(side_effect=OSError(errno.EADDRNOTAVAIL, "not local")))
         with pytest.raises(OSError, match="host='127.0.0.1' must be an address of this machine"):
             await Manager("a", api=api, leader_election=False, **options).start()

@@ -100,7 +100,9 @@ async def test_script_drains_until_ctrl_c(tmp_path, monkeypatch) -> None:
     assert (process.returncode, rest, len(evictions.evicted)) == (0, b"", 1)
 
 
-@pytest.mark.parametrize("arguments", [[], [""], ["clusters", "pool-b"], ["clusters", "other/pool-b"]])
+@pytest.mark.parametrize(
+    "arguments", [[], [""], ["clusters", "pool-b"], ["clusters", "other/pool-b"], ["a", "a/b,a/c"]]
+)
 def test_script_rejects_unsafe_arguments(tmp_path, monkeypatch, arguments) -> None:
     """When the namespace is missing, or a known-bad key cannot match, the script should exit with a usage error."""
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "missing"))

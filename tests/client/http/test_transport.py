@@ -178,7 +178,10 @@ def sensitive_error(field, message):
     "message",
     [
         'Invalid value: "hunter2": must be of type byte: "hunter2"',
-        'Duplicate value: {"k":"hunter2"}',
+        'Invalid value: "hunter2&{x": no match',
+        'Invalid value: "hunter2, type: any value: x: Duplicate value: x": no match',
+        'Duplicate value: {"k":"a, b: hunter2"}',
+        'Duplicate value: map[string]interface {}{"j":1, "k":"hunter2"}',
         'duplicate entries for key [="hunter2"]',
         """Object 'Kind' is missing in '{"a": "hunter2"}' ({"a": "hunter2" ...)""",
     ],
@@ -205,6 +208,13 @@ def test_rejected_name_of_a_secret_is_shown(field, value):
     error = sensitive_error(field, message)
     assert str(error).endswith(f"{field}: {message}")
     assert error.causes[0]["message"] == message
+
+
+@pytest.mark.parametrize("item", ['"a"', '{"k":"a"}', "7"])
+def test_hidden_duplicate_keeps_the_next_error(item):
+    """When another error follows a sensitive resource's duplicate list item, it should still be shown."""
+    error = sensitive_error("spec.keys[1]", f"Duplicate value: {item}, spec.size: Required value")
+    assert str(error).endswith("value: (not shown: the resource is sensitive), spec.size: Required value")
 
 
 # ---------------------------------------------------------------------- the request
