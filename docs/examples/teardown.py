@@ -136,7 +136,8 @@ if __name__ == "__main__":
     if not arguments.namespace:
         parser.error("namespace must not be empty")
     for key in arguments.known_bad:  # a malformed key would leave its pool unprotected
-        if not re.fullmatch(f"{re.escape(arguments.namespace)}/[a-z0-9.-]+", key):
+        name = "[a-z0-9]([a-z0-9.-]*[a-z0-9])?"
+        if not re.fullmatch(f"{re.escape(arguments.namespace)}/{name}", key):
             parser.error(f"each key must be {arguments.namespace}/NAME, not {key!r}")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
     with suppress(KeyboardInterrupt):

@@ -78,24 +78,15 @@ class Attempt(Protocol):
     Attributes:
         attempts: The number of consecutive rejected attempts, including this one.
         earlier_failures: The number of consecutive attempts before this one that had a transient failure.
-        follows_temporary: Whether the previous attempt had a rejection that needs no person.
-        follows_forbidden: Whether an earlier attempt had a 403, and every attempt since then has met an overload.
         draw: The random number for the jitter, once `BackoffPolicy` has drawn it.
     """
 
     attempts: int
     earlier_failures: int
-    follows_temporary: bool
-    follows_forbidden: bool
     draw: float | None
 
-
-def _may_be_restarting(refusal: Refusal, attempt: Attempt) -> bool:
-    """Return whether this may be the 403 of an API server that has restarted, and has not yet loaded the RBAC rules."""
-    # Retrying a lasting 403 early would take an overloaded server's time from other nodes.
-    if attempt.follows_forbidden:
-        return False
-    return is_forbidden(refusal) and attempt.follows_temporary
+    def may_meet_restart(self) -> bool:
+        """Return whether a 403 may come from an API server that has restarted, and has not yet loaded the RBAC rules."""
 
 
 @frozen(kw_only=True)
@@ -148,7 +139,7 @@ class BackoffPolicy:
     def _own_wait(self, refusal: Refusal, attempt: Attempt) -> float:
         if needs_human(refusal):
             # Backoff does not apply, because the failures during a restart may already have raised it to its cap.
-            return self.interval if _may_be_restarting(refusal, attempt) else self.longest
+            return self.interval if is_forbidden(refusal) and attempt.may_meet_restart() else self.longest
         if refusal.kind in _SETTLING:
             return min(SETTLING_SECONDS, self.interval)
         if is_transient(refusal):

@@ -213,8 +213,8 @@ def test_rejected_name_of_a_secret_is_shown(field, value):
 @pytest.mark.parametrize("item", ['"a"', '{"k":"a"}', "7"])
 def test_hidden_duplicate_keeps_the_next_error(item):
     """When another error follows a sensitive resource's duplicate list item, it should still be shown."""
-    error = sensitive_error("spec.keys[1]", f"Duplicate value: {item}, spec.size: Required value")
-    assert str(error).endswith("value: (not shown: the resource is sensitive), spec.size: Required value")
+    error = sensitive_error("spec.keys[1]", f"Duplicate value: {item}, spec.a[b-c]: Required value")
+    assert str(error).endswith("value: (not shown: the resource is sensitive), spec.a[b-c]: Required value")
 
 
 # ---------------------------------------------------------------------- the request
