@@ -180,6 +180,7 @@ def sensitive_error(field, message):
         'Invalid value: "hunter2": must be of type byte: "hunter2"',
         'Invalid value: "hunter2&{x": no match',
         'Invalid value: "hunter2, type: any value: x: Duplicate value: x": no match',
+        r'Invalid value: "x": no match, spec.b: Invalid value: "hunter2\"x": no match',
         'Duplicate value: {"k":"a, b: hunter2"}',
         'Duplicate value: map[string]interface {}{"j":1, "k":"hunter2"}',
         'duplicate entries for key [="hunter2"]',
