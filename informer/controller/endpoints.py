@@ -41,7 +41,7 @@ async def serving(
             await web.TCPSite(runner, host=host, port=port).start()
         except OSError as error:
             advice = f"the Manager serves its probes and metrics on port {port}; pass another port=, or port=None for no server"
-            if host and error.errno != errno.EADDRINUSE:
+            if host and error.errno not in {errno.EADDRINUSE, errno.EACCES}:
                 advice += f"; host={host!r} must be an address of this machine, without a port"
             if error.errno is None:
                 raise OSError(f"{error}; {advice}") from None

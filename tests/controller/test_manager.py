@@ -921,11 +921,14 @@ async def test_host_restricts_the_http_server(server: FakeApiServer, unused_tcp_
 
 
 async def test_unusable_host_is_named(server: FakeApiServer, unused_tcp_port: int, monkeypatch) -> None:
-    """When `host` is not a string or not a local address, the error should name it, but not if the port is just busy."""
+    """When `host` is not a string or not a local address, the error should name it, but not if the port is at fault."""
     with pytest.raises(TypeError, match="host must be a string"):
         Manager("a", leader_election=False, host=8080)
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         options = {"host": "127.0.0.1", "port": unused_tcp_port, "handle_signals": False}
+        with pytest.raises(OSError, match="port=None for no server$"):
+            await Manager("a", api=api, leader_election=False, **options).start()
+        monkeypatch.setattr("aiohttp.web.TCPSite.start", Mock(side_effect=OSError(errno.EACCES, "privileged port")))
         with pytest.raises(OSError, match="port=None for no server$"):
             await Manager("a", api=api, leader_election=False, **options).start()
         monkeypatch.setattr("aiohttp.web.TCPSite.start", Mock(side_effect=OSError(errno.EADDRNOTAVAIL, "not local")))
