@@ -85,8 +85,8 @@ class Attempt(Protocol):
     earlier_failures: int
     draw: float | None
 
-    def may_meet_restart(self) -> bool:
-        """Return whether a 403 may come from an API server that has restarted, and has not yet loaded the RBAC rules."""
+    def follows_temporary_rejection(self) -> bool:
+        """Return whether a 403 in this attempt is the first after a temporary rejection."""
 
 
 @frozen(kw_only=True)
@@ -137,9 +137,12 @@ class BackoffPolicy:
         return (requested, True) if requested is not None and requested > own else (own, False)
 
     def _own_wait(self, refusal: Refusal, attempt: Attempt) -> float:
+        if is_forbidden(refusal) and attempt.follows_temporary_rejection():
+            # An API server that has restarted responds with 403 until it has loaded the RBAC rules. Backoff does not
+            # apply, because the failures during the restart may already have raised it to its cap.
+            return self.interval
         if needs_human(refusal):
-            # Backoff does not apply, because the failures during a restart may already have raised it to its cap.
-            return self.interval if is_forbidden(refusal) and attempt.may_meet_restart() else self.longest
+            return self.longest
         if refusal.kind in _SETTLING:
             return min(SETTLING_SECONDS, self.interval)
         if is_transient(refusal):

@@ -205,15 +205,19 @@ class MisspeltPaths(UnseenPaths):
 
     Other unseen paths are usually just optional fields. They are dropped after a few objects, because looking for
     them in a whole large list would double the cost of the checks.
+
+    A path that lacks `spec.` or `status.` also counts as misspelled.
     """
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
         super().__init__(checks)
+        self._unprefixed = _UnprefixedPaths(self._left)
         self._similar: dict[str, str] = {}
         self._examples = _EXAMPLES
 
     def look_into(self, raw: bytes) -> None:
         """Mark the paths that exist in this object as seen, and look for similar names in the first few objects."""
+        self._unprefixed.look_into(raw)
         if not self._left:  # The usual case.
             return
         super().look_into(raw)
@@ -224,18 +228,19 @@ class MisspeltPaths(UnseenPaths):
                 self._left = {path: steps for path, steps in self._left.items() if path in self._similar}
 
     def names(self) -> Mapping[str, str]:
-        """Return the similar field name for each path that looks misspelled."""
-        return {path: self._similar[path] for path in self._left if path in self._similar}
+        """Return the similar field name, or the prefixed path, for each path that looks misspelled."""
+        similar = {path: self._similar[path] for path in self._left if path in self._similar}
+        return {**similar, **self._unprefixed.names()}
 
 
-class UnprefixedPaths:
+class _UnprefixedPaths:
     """Tracks the paths that seem to lack `spec.` or `status.`, because an object has the field there.
 
     The field may be rare, so every object is searched. That costs nothing for a path that starts with a usual field.
     """
 
-    def __init__(self, checks: Iterable[FieldCheck]) -> None:
-        self._left = {check.path: check.steps for check in checks if check.steps[0] not in _TOP_LEVEL_FIELDS}
+    def __init__(self, paths: Mapping[str, Steps]) -> None:
+        self._left = {path: steps for path, steps in paths.items() if steps[0] not in _TOP_LEVEL_FIELDS}
         self._prefixed: dict[str, str] = {}
 
     def look_into(self, raw: bytes) -> None:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 
-from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, UnprefixedPaths, as_checks
+from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.checks.known_bad_keys import KnownBadKeys
 from informer.codec.fields import Projection
 from informer.core.arguments import describe_argument
@@ -31,7 +31,6 @@ class Validator:
 
     Attributes:
         misspelt: Tracks check paths that no object has had so far, although some object has a similarly named field.
-        unprefixed: Tracks check paths that objects have only under `spec` or `status`.
         refusals: How often each check and the decoder have rejected an object, keyed by a phrase for the error
             message. The quarantine empties this counter when it records the rejected object.
 
@@ -50,7 +49,6 @@ class Validator:
         compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, check.steps))]
         self._projection = Projection((check.steps, check.judge) for check in compiled) if compiled else None
         self.misspelt = MisspeltPaths(fields)
-        self.unprefixed = UnprefixedPaths(fields)
         self.refusals: Counter[str] = Counter()
         self._others = tuple(check for check in self._checks if check not in compiled)
 
