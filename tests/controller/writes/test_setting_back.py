@@ -1,4 +1,4 @@
-"""Patches that cannot tell what the caller means: their warning, and the replacements that the changelog recommends."""
+"""Patches that cannot tell what the caller means: their warning, and the replacements in docs/upgrading.md."""
 
 from __future__ import annotations
 
