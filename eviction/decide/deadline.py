@@ -26,8 +26,9 @@ from eviction.decide.arguments import require_clock, require_member
 from eviction.decide.requeue import Requeue, soonest
 from eviction.decide.seconds import at_least
 
-# An event loop can fire a timer early by up to its clock's resolution. Treat a deadline that is this close as expired,
-# so that the pass that was scheduled for the deadline sees it as expired.
+# An event loop can fire a timer early by up to its clock's resolution. Treat a deadline that is this close as expired.
+# That does not cover coarser timers: uvloop can fire about a millisecond early, so the pass that was scheduled for the
+# deadline may see a little time left, which costs another pass.
 _TICK: Final = 1e-6
 
 
