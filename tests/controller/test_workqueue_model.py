@@ -47,7 +47,7 @@ class Key:
 
 
 class QueueMachine(RuleBasedStateMachine):
-    """The design's rules, written down a second time: every question is answered by looking at all keys."""
+    """Compares `WorkQueue` with a simple model of its rules, which scans all keys for every decision."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -184,7 +184,7 @@ class QueueMachine(RuleBasedStateMachine):
 
     @rule()
     def turn(self) -> None:
-        """Who waits for a key gets one, in the order of the design."""
+        """Run the event loop, and check that the waiting workers get keys in the order that `hand_out` predicts."""
 
         async def turns() -> None:
             for _ in range(8):

@@ -34,7 +34,7 @@ class Slot:
 
 
 class ThrottleMachine(RuleBasedStateMachine):
-    """The rules of the design, written down a second time as plainly as possible."""
+    """Compares `EvictionThrottle` with a simple model of its rules, which keeps one `Slot` for each key."""
 
     permits = Bundle("permits")
 
