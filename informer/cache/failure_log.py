@@ -9,7 +9,7 @@ from attrs import define, field
 from informer.core.errors import InformerError
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
-from informer.listerwatcher.storage_errors import is_storage_error
+from informer.listerwatcher.storage_errors import is_storage_error, with_first_cause
 
 _log = logging.getLogger("informer.reflector")
 
@@ -66,7 +66,8 @@ def describe(error: BaseException, resource: Resource) -> str:
     """
     if is_storage_error(error):  # the object may be in any namespace, not only the watched one
         command = f"python -m informer scan {resource}{' -A' * resource.namespaced}"
-        return f"{error}; one stored object that the server cannot read may be the cause. To find it, run `{command}`"
+        text = with_first_cause(error)
+        return f"{text}; one stored object that the server cannot read may be the cause. To find it, run `{command}`"
     if isinstance(error, InformerError):
         return str(error)
     name = type(error).__name__

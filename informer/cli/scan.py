@@ -22,7 +22,7 @@ from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem, path_text
 from informer.degraded.scan import ScanReport, scan
-from informer.listerwatcher.storage_errors import is_storage_error
+from informer.listerwatcher.storage_errors import is_storage_error, with_first_cause
 
 
 async def run(options: argparse.Namespace) -> int:
@@ -117,7 +117,7 @@ async def _name_unreadable(options: argparse.Namespace, scope: ScanScope, error:
     if not found:
         advice = "try again in a minute" if scope.namespace is None else "the cause may be in another namespace: try -A"
         outcome = search.unfinished or f"each object in {scope.where} can be read now; {advice}"
-        raise CommandError(f"{one_line(error)}, says {scope.cluster}; {outcome}")
+        raise CommandError(f"{one_line(with_first_cause(error))}, says {scope.cluster}; {outcome}")
     table = render.unreadable_table(found, scope.resource, render.Style.of(sys.stdout), hint=kubectl_hint(options))
     _print(options, scope, table, ScanReport(len(found), (), 0), bad=[render.unreadable_entry(one) for one in found])
     if search.unfinished:

@@ -37,9 +37,11 @@ _ONE_BY_ONE = 8  # For this many objects or fewer, getting each one takes fewer 
 _NOT_CONVERTED = (
     "Fix the conversion webhook, or the objects: the commands open them in a version that the server can read."
 )
+# This advice must be safe for every cause, because no error proves that a stored value is damaged.
 _NOT_READ = (
-    "No kubectl command can change or delete them. If an encryption key is missing, put it back into the API server's "
-    "EncryptionConfiguration or KMS. Otherwise back up etcd, delete their keys there with etcdctl, and create them again."
+    "The stored data may be intact, because a failing conversion webhook or KMS plugin, a missing encryption key and "
+    "an unknown API version all cause such errors. Repair the cause that the server names, and scan again. "
+    "See docs/on-call.md#an-object-that-the-server-cannot-read"
 )
 
 
@@ -173,7 +175,8 @@ class Search:
                 limit //= 2
             else:
                 place = f"the object that follows {one_line(last)}" if last else "the first object"
-                raise _GaveUpError(f"the list fails at {place}; `etcdctl get --prefix --keys-only` shows its name")
+                reason = one_line(storage_errors.server_text(answer))  # can differ from that of the first error
+                raise _GaveUpError(f"the list fails at {place}; its error is: {reason}. {_NOT_READ}")
 
     def _add_named(self, error: ApiError) -> list[str]:
         named = storage_errors.named_objects(error, namespaced=self._resource.namespaced)

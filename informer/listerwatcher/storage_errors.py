@@ -7,8 +7,11 @@ their message, because the server sets the reason `StorageReadError` only if a f
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from typing import TypeGuard
 
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, hide_credentials
+from informer.core.problems import excerpt
 
 _CAUSES = re.compile(
     r"conversion webhook for "
@@ -21,7 +24,7 @@ _UNREACHABLE = re.compile(r'failed: Post .*(?:no endpoints available|service "[^
 _STORAGE_KEY = re.compile(r'(?:unable to transform key "|corrupt object, Code: \d+, Key: )(/[^\s",]+)[",]')
 
 
-def is_storage_error(error: BaseException) -> bool:
+def is_storage_error(error: BaseException) -> TypeGuard[ApiError]:
     """Return whether the error says that the server could not convert, decrypt or decode a stored object."""
     return (
         isinstance(error, ApiError)
@@ -48,10 +51,24 @@ def server_text(error: ApiError) -> str:
     return error.message.partition(": ")[2]
 
 
+def with_first_cause(error: ApiError) -> str:
+    """Return an error's text with the server's reason, which a `StorageReadError` may give only in its causes."""
+    suffix = _reason_suffix(error.causes[0]) if error.reason == "StorageReadError" and error.causes else ""
+    return str(error) if suffix in str(error) else f"{error}{suffix}"
+
+
 def named_objects(error: ApiError, *, namespaced: bool) -> dict[str, str]:
     """Return the objects whose etcd keys appear in the error, as a mapping from `namespace/name` to the reason."""
     named = dict.fromkeys(_STORAGE_KEY.findall(error.message), server_text(error))
-    for cause in error.causes:  # a cause's message may quote a Secret, so only its field is used
+    for cause in error.causes:
         if (path := cause.get("field", "")).startswith("/"):
-            named[path] = f"the server cannot decrypt or decode {path}"
+            named[path] = f"the server cannot decrypt or decode {path}{_reason_suffix(cause)}"
     return {"/".join(path.split("/")[-2 if namespaced else -1 :]): reason for path, reason in named.items()}
+
+
+def _reason_suffix(cause: Mapping[str, str]) -> str:
+    """Return `: ` and the reason in a cause, if it has one. The transport has already hidden any sensitive values."""
+    # Omit the preamble, which calls the object corrupt whatever the reason is.
+    reason = cause.get("message", "").split("AdditionalErrorMsg: ", 1)[-1]
+    line = hide_credentials(" ".join(reason.split()))
+    return f": {excerpt(line, 1000)}" if line else ""

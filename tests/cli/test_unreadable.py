@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 from collections.abc import Collection
@@ -9,8 +10,9 @@ from collections.abc import Collection
 import pytest
 from attrs import evolve
 
-from informer import Resource
+from informer import InformerFactory, Resource
 from informer.cli import unreadable
+from informer.resources import SECRETS
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.apiserver.lists import list_page
 from tests.cli.conftest import NODEPOOLS, Cli
@@ -127,3 +129,52 @@ async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) ->
     server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
     choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)
     assert "the search ended at 403" in (await cli("scan", str(NODEPOOLS), "-A")).error
+
+
+def fail_with_causes(server: FakeApiServer, reason: str, count: int) -> None:
+    """Fail every list of Secrets as an API server with the feature gate AllowUnsafeMalformedObjectDeletion does."""
+    server.add_resource(SECRETS)
+    preamble = "StorageError: corrupt object, Code: 7, Key: {}, ResourceVersion: 0, AdditionalErrorMsg: "
+    keys = [f"/registry/secrets/default/s{number:03}" for number in range(count)]
+    causes = [{"field": key, "message": preamble.format(key) + reason} for key in keys]
+    message = "failed to read one or more secrets from the storage"
+    server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", message, causes=causes), times=None)
+
+
+@pytest.mark.parametrize(
+    ("reason", "shown", "count"),
+    [
+        ("got unexpected nil transformer", "got unexpected nil transformer", 1),
+        ("failed to decrypt DEK: " + "denied " * 280, "failed to decrypt DEK: denied denied", 100),
+        ("not decodable: error found in #9 byte of ...|hunter2|...", "not decodable: (not shown", 2),
+        ("Post https://me:hunter2@vault:\nBearer\nhunter2 \x1b", r"Post https://***@vault: Bearer *** \u001b", 2),
+    ],
+    ids=["short", "long", "quotes the Secret", "quotes credentials"],
+)
+async def test_reason_in_the_causes_is_shown(cli, server, caplog, reason, shown, count):
+    """When the server gives its reason only in the causes of a StorageReadError, both `scan` and the informer should
+    show that reason, without secrets and without advising a deletion.
+    """
+    fail_with_causes(server, reason, count)
+    outcome = await cli("scan", str(SECRETS), "-A", "-o", "json")
+    assert outcome.code == 1
+    assert [shown in one["problems"][0]["reason"] for one in json.loads(outcome.out)["bad"]] == [True] * count
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        informer = factory.informer(SECRETS)
+        await asyncio.sleep(0.5)
+        assert shown in informer.health.last_error
+    assert shown in caplog.text
+    for word in ("hunter2", "delet", "etcdctl"):
+        assert word not in outcome.out + outcome.err + caplog.text
+
+
+async def test_unnamed_object_is_reported_with_its_own_reason(cli, server):
+    """When the list fails at a named object and then at an unnamed one, `scan` should give each its own reason."""
+    keys = fill(server, 5)
+    first = faults.status_answer(500, "", NOT_DECRYPTED.format(keys[0]))
+    server.faults.add(match("list", NODEPOOLS), first, times=2)
+    choke_on(server, [keys[3]], "unexpected EOF")
+    outcome = await cli("scan", str(NODEPOOLS), "-A")
+    assert "no matching prefix found" in outcome.out
+    assert f"follows {keys[2]}; its error is: unexpected EOF. The stored data may be intact" in outcome.err
+    assert "etcdctl" not in outcome.out + outcome.err

@@ -17,7 +17,7 @@ from attrs import evolve
 from informer import InformerFactory, InformerOptions, Resource
 from informer.cli.main import execute
 from informer.cli.parser import parse
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.servers import OwnServer, own_server
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
@@ -53,10 +53,10 @@ async def convert(request: web.Request) -> web.Response:
 
 
 @asynccontextmanager
-async def widgets_with_webhook(server: OwnServer, cluster: Cluster) -> AsyncIterator[None]:
+async def widgets_with_webhook(server: OwnServer, cluster: Cluster, handler: Any = convert) -> AsyncIterator[None]:
     pki, tls, app = server.directory / "pki", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), web.Application()
     tls.load_cert_chain(pki / "server.crt", pki / "server.key")
-    app.router.add_post("/", convert)
+    app.router.add_post("/", handler)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     try:
@@ -139,3 +139,44 @@ async def test_scan_finds_every_secret_that_cannot_be_decrypted(
         for key in lost:
             server.api.etcd("deleterange", {"key": key})
         assert not await scan(cluster, capsys, "secrets.v1", "-A")
+
+
+@pytest.fixture
+def gated_server(gate: bool) -> Iterator[OwnServer]:
+    # Without the watch cache, a list shows the webhook's failure and its recovery immediately.
+    flags = f"--feature-gates=AllowUnsafeMalformedObjectDeletion={gate} --watch-cache=false"
+    with own_server("cluster", flags, controllers=False) as running:
+        yield running
+
+
+@pytest.mark.parametrize(("gate", "exit_code"), [(False, 2), (True, 1)])
+async def test_scan_advises_no_deletion_of_intact_objects(gated_server, capsys, exit_code):
+    """When a conversion webhook is broken and the stored version is not served, `scan` should show the webhook's error
+    and advise no deletion. Once the webhook is repaired, every object should be readable again.
+    """
+    is_broken = False
+
+    async def webhook(request):
+        return web.Response(status=500, text="out of order") if is_broken else await convert(request)
+
+    async def stored_version_is_hidden():
+        return len((await cluster.request("GET", f"/apis/{STORED.group}"))["versions"]) == 1
+
+    async with gated_server.cluster() as cluster, widgets_with_webhook(gated_server, cluster, webhook):
+        bodies = [{"metadata": {"name": name, "namespace": "default"}, "spec": {"size": name}} for name in "abc"]
+        created = [await cluster.create(CONVERTED, body) for body in bodies]
+        patch = json.dumps([{"op": "replace", "path": "/spec/versions/0/served", "value": False}])
+        await cluster.kubectl("patch", "crd", f"widgets.{STORED.group}", "--type=json", "-p", patch)
+        await wait_until(stored_version_is_hidden)
+
+        is_broken = True
+        assert (
+            await execute(parse(["scan", str(CONVERTED), "-A", "--kubeconfig", str(cluster.kubeconfig)])) == exit_code
+        )
+        printed = "".join(capsys.readouterr())
+        words = ("conversion webhook for", "out of order", "may be intact", "delet", "etcdctl")
+        assert [word in printed for word in words] == [True, True, True, False, False], printed
+
+        is_broken = False
+        assert not await scan(cluster, capsys, str(CONVERTED), "-A")
+        assert [await cluster.get(CONVERTED, name, namespace="default") for name in "abc"] == created

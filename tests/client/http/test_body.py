@@ -116,12 +116,12 @@ def test_line_reader_can_return_the_current_line_and_remaining_body(
 
 
 async def test_error_body_of_a_watch_is_read_up_to_a_size_limit() -> None:
-    """When a watch gets a huge HTML page instead of events, the client should keep only the first 64 KiB for its error
+    """When a watch gets a huge HTML page instead of events, the client should keep only the first 256 KiB for its error
     message. If the connection breaks during such a read, the client should keep what has arrived.
     """
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
-        assert await reader.rest(line) == (b"<html>\n" + b"x" * 100_000)[: transport.ERROR_BYTES]
+        assert await reader.rest(line) == (b"<html>\n" + b"x" * 1_000_000)[: transport.ERROR_BYTES]
         break
     for error in (ApiError("reset"), ConnectionResetError("reset")):
         reader = lines_of(Response(b"{\n", b' "kind": "Status"}', error=error))

@@ -218,6 +218,15 @@ def test_hidden_duplicate_keeps_the_next_error(item):
     assert str(error).endswith("value: (not shown: the resource is sensitive), spec.a[b-c]: Required value")
 
 
+@pytest.mark.parametrize("stray", ["", '"'])
+def test_thousands_of_repeated_values_are_hidden(stray):
+    """When an error repeats thousands of rejected strings, even after a stray quote, it should hide every one."""
+    template = "Invalid value: {0}: {1}is {0}"
+    message = ", a: ".join(template.format(f'"s{number}"', stray) for number in range(5000))
+    hidden = ", a: ".join([template.format("(not shown: the resource is sensitive)", stray)] * 5000)
+    assert sensitive_error("a", message).causes[0]["message"] == hidden
+
+
 # ---------------------------------------------------------------------- the request
 
 
