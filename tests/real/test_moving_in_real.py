@@ -20,7 +20,7 @@ from aiohttp import web
 
 from informer import ApiError, Resource
 from informer.testing import FakeApiServer
-from tests.controller.operating import SECRETS, owners
+from tests.controller.operating import CONFIG_MAPS, SECRETS, owners
 from tests.docs.pages import ROOT, page, program
 from tests.logs import Log
 from tests.processes import within
@@ -374,9 +374,28 @@ async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fie
             await core.shell(str(refusal.value).partition("run: ")[2])
         found = await context.apply(CLAIMS, claim, adopt=False)
         key = await context.get_or_create(SECRETS, {"metadata": {"name": "key"}, "data": {"a": "bmV3"}})
-    assert (found.uid, owners(found), dict(found.metadata.annotations)) == (restored, ["a"], {})
+    annotations = {} if with_fields else {"kube-informer/applied-by": "shop"}
+    assert (found.uid, owners(found), dict(found.metadata.annotations)) == (restored, ["a"], annotations)
     assert ("a" in found.metadata.labels) != with_fields, "only with its managedFields does a removal take effect"
     assert (key["data"], owners(key)) == ({"a": "b2xk"}, [])
+
+
+@pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
+async def test_hand_over_command_is_idempotent(core: Cluster, place: Place, options):
+    """When the command that hands an object over is run again after the operator's apply, it should change nothing."""
+    await place.create(CONFIG_MAPS, "c", data={"theirs": "1"})
+    body = {"metadata": {"name": "c"}, "data": {"ours": "2"}}
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        with pytest.raises(ValueError, match="has not made it") as refusal:
+            await context.apply(CONFIG_MAPS, body, adopt=False, **options)
+    command = str(refusal.value).partition("run: ")[2]
+    await core.shell(command)
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.apply(CONFIG_MAPS, body, adopt=False, **options)
+    applied = await core.get(CONFIG_MAPS, "c", namespace=place.name)
+    assert applied["data"] == {"theirs": "1", "ours": "2"}
+    await core.shell(command)
+    assert await core.get(CONFIG_MAPS, "c", namespace=place.name) == applied
 
 
 async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster, place: Place):

@@ -11,7 +11,7 @@ import yaml
 
 from eviction import Requeue
 from informer import ApiError, Resource
-from informer.controller import RetryError
+from informer.controller import Backoff, RetryError
 from informer.testing import faults, match
 from tests.controller.operating import (
     CACHES,
@@ -27,7 +27,7 @@ from tests.controller.operating import (
     website,
     writes,
 )
-from tests.controller.writes.stepping import stepping
+from tests.controller.writes.stepping import stepping, warnings
 
 every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 THEIRS = {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}}
@@ -183,6 +183,29 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
     )
     with pytest.raises(RetryError, match="earlier Website a"):
         await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
+
+
+@pytest.mark.parametrize("verb", ["apply", "get_or_create"])
+@pytest.mark.parametrize(
+    "backoff", [Backoff(), Backoff(maximum=2), Backoff(initial=280)], ids=["default", "short", "long"]
+)
+async def test_dependent_that_is_never_collected_causes_one_warning(server, site, caplog, verb, backoff):
+    """When a predecessor's dependent is not garbage-collected, the operator should leave it alone, and name it in one
+    warning after a few minutes, whatever its backoff is.
+    """
+    body = config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
+    stale = server.create(CONFIG_MAPS, body)
+
+    async def reconcile(_, context):
+        await getattr(context, verb)(CONFIG_MAPS, config_map())
+
+    async with operating(server, reconcile, owning(), backoff=backoff):
+        await asyncio.sleep(290)
+        assert not warnings(caplog)
+        await asyncio.sleep(600)
+    (warning,) = warnings(caplog)
+    assert "shop/a waits for configmaps.v1 shop/c, which still belongs to an earlier Website a" in warning
+    assert server.objects(CONFIG_MAPS) == [stale]
 
 
 async def test_removing_one_entry_from_a_shared_config_map_keeps_the_others(server):

@@ -7,8 +7,10 @@ controller is never adopted.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
+import math
 import shlex
 from collections.abc import Sequence
 
@@ -33,6 +35,8 @@ MARKER_ANNOTATION = "kube-informer/applied-by"
 
 Its value is never read. What counts is that `managedFields` lists it under one of the operator's field managers.
 """
+_COLLECTION_SECONDS = 300.0
+"""How long the garbage collector may take to delete a dependent before we warn."""
 
 
 def creator_name(reconcile: ReconcileWriter) -> str:
@@ -71,7 +75,26 @@ async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resourc
         return
     if identity(controller)[:3] == identity(await controller_reference(reconcile))[:3]:
         earlier = f"{controller['kind']} {controller['name']}"
+        _warn_if_not_collected(reconcile, resource, obj, earlier)
         raise RetryError(f"{resource} {obj.key} still belongs to an earlier {earlier}, with which it goes")
+
+
+def _warn_if_not_collected(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, owner: str) -> None:
+    """Warn once about a dependent that outlasts `_COLLECTION_SECONDS`, because a RetryError is only logged at INFO.
+
+    If an owner is recreated while the garbage collector is disconnected, the collector misses it until it restarts.
+    """
+    now = asyncio.get_running_loop().time()
+    deadlines = reconcile.history.collection_deadlines
+    if now < deadlines.setdefault(obj.uid, now + _COLLECTION_SECONDS):
+        return
+    deadlines[obj.uid] = math.inf
+    text = (
+        "controller %s: %s waits for %s %s, which still belongs to an earlier %s and has not been garbage-collected;"
+        " see docs/on-call.md#a-child-of-a-deleted-owner-remains"
+    )
+    extra = {"controller": reconcile.controller, "key": reconcile.key}
+    _log.warning(text, reconcile.controller, reconcile.key, resource, obj.key, owner, extra=extra)
 
 
 async def needs_adoption(
@@ -160,10 +183,14 @@ async def _marker_body(reconcile: ReconcileWriter, resource: Resource, obj: Kube
 
 
 async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
-    """Return a command that applies the marker annotation as the operator."""
-    operator = reconcile.writer.name
+    """Return a command that applies the marker annotation under `creator_name`.
+
+    The command is idempotent, because that field manager applies nothing else to an existing object. Under the usual
+    field manager, a second run would remove every field that the operator has applied since the first.
+    """
+    creator = creator_name(reconcile)
     body = await _marker_body(reconcile, resource, obj)
-    apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={operator}", "-f", "-"]
+    apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={creator}", "-f", "-"]
     return f"printf %s {shlex.quote(json.dumps(body, separators=(',', ':')))} | {shlex.join(apply)}"
 
 
