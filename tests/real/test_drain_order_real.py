@@ -80,3 +80,19 @@ async def test_pdb_is_reported_as_stuck_after_a_scale_down(pool: Pool) -> None:
             progress = await heard.get()
         draining.cancel()
     assert ["/dns-" in pod for pod in progress.evicted] == [True]
+
+
+async def test_pod_that_cannot_be_recreated_is_named_as_a_cause(pool: Pool) -> None:
+    """When admission control keeps a StatefulSet from recreating an evicted pod, the advice to relax its PDB should
+    come with the warning that the PDB has lost a pod.
+    """
+    nodes = await database(pool, STATEFUL_SETS, {"minAvailable": 2})
+    await pool.cluster.kubectl("label", "namespace", pool.namespace, "pod-security.kubernetes.io/enforce=restricted")
+    heard: asyncio.Queue[NodeProgress] = asyncio.Queue()
+    async with asyncio.timeout(GIVE_UP_SECONDS), TaskGroup() as tasks:
+        draining = tasks.create_task(drain(pool.cluster.client, nodes, on_progress=heard.put))
+        progress = await heard.get()
+        while NEVER not in progress.message:
+            progress = await heard.get()
+        draining.cancel()
+    assert "minAvailable; but it has lost a pod, so first check" in progress.message

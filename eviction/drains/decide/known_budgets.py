@@ -32,19 +32,25 @@ class KnownBudget(NamedTuple):
         stuck_reason: Why waiting will never make the PDB allow a disruption, and how to fix that. Empty if waiting may
             help.
         requirements: For each requirement of the selector that needs a label to be present, the labels that satisfy it.
+        most_pods: The highest `status.expectedPods` that the drain has seen with the current spec.
     """
 
     budget: Budget
     stuck_reason: str
     requirements: Sequence[Sequence[_Label]]
+    most_pods: int
 
     @classmethod
-    def read(cls, raw: dict[str, Any], api_version: str) -> KnownBudget:
-        """Parse a PodDisruptionBudget that was read from the given API version."""
+    def read(cls, raw: dict[str, Any], api_version: str, *, most_pods: int = 0) -> KnownBudget:
+        """Parse a PodDisruptionBudget that was read from the given API version, and has had up to `most_pods` pods."""
         budget = Budget.read(raw, api_version=api_version)
         # A selector that could not be parsed matches no pod, and its fields may have any type.
         requirements = [] if budget.matches is None else _requirements(read(raw, "spec", "selector"))
-        return cls(budget, _stuck_reason(budget, raw), requirements)
+        pods = read(raw, "status", "expectedPods")
+        if budget.headroom is None or not isinstance(pods, int):  # the status is outdated or malformed
+            pods = most_pods
+        reason = _stuck_reason(budget, raw, has_lost_pod=pods < most_pods)
+        return cls(budget, reason, requirements, max(most_pods, pods))
 
     def as_temporary(self) -> KnownBudget:
         """Return a copy that counts as blocking only until another pod is ready."""
@@ -109,7 +115,7 @@ def _requirements(selector: Any) -> list[list[_Label]]:
     return requirements
 
 
-def _stuck_reason(budget: Budget, raw: dict[str, Any]) -> str:
+def _stuck_reason(budget: Budget, raw: dict[str, Any], *, has_lost_pod: bool) -> str:
     for condition in read(raw, "status", "conditions") or ():
         # The disruption controller cannot compute this PDB. The rejection of an eviction may not reveal that: it can
         # look like an ordinary lack of healthy pods, or say that the PDB is "still being processed".
@@ -124,6 +130,9 @@ def _stuck_reason(budget: Budget, raw: dict[str, Any]) -> str:
         fix = "raise its maxUnavailable"
     elif isinstance(minimum, int):
         fix = "add a replica or lower its minAvailable"
+        # Only with an integer does `expectedPods` count the pods that exist, rather than the desired replicas.
+        if has_lost_pod:
+            fix += "; but it has lost a pod, so first check whether that pod has failed to be recreated"
     else:
         fix = "lower its minAvailable"  # it is a percentage, which grows with the number of replicas
     return f"disruption budget {budget.name} allows no disruption even with all its pods ready: {fix}"

@@ -79,6 +79,7 @@ class EvictionScheduler:
         self._timers: dict[BudgetKey, asyncio.TimerHandle] = {}
         self._stuck_timers: dict[BudgetKey, asyncio.TimerHandle] = {}  # see `_postpone_stuck`
         self._idle_decisions: dict[BudgetKey, Decision] = {}
+        self._ever_queued: set[BudgetKey] = set()  # see `_most_pods`
         self.queues: dict[BudgetKey, BudgetQueue] = {}
 
     def groups(self, state: NodeState) -> PodGroups:
@@ -134,6 +135,7 @@ class EvictionScheduler:
                 self._leave_queue(key, state)
 
     def _enter_queue(self, key: BudgetKey, state: NodeState, pods: list[PodState]) -> None:
+        self._ever_queued.add(key)
         queue = self.queues.get(key)
         if queue is None:
             queue = self.queues[key] = BudgetQueue()
@@ -257,13 +259,15 @@ class EvictionScheduler:
             stuck_timer.cancel()
         after = None
         if isinstance(change, Added | Updated):
-            after = KnownBudget.read(raw, api_version)
+            after = KnownBudget.read(raw, api_version, most_pods=self._most_pods(key, change, before))
             if stuck_timer is not None and after.budget.needs_all:
                 after = self._postpone_stuck(key, after, until=stuck_timer.when())
             elif before is not None and _may_await_replacement(change, before.budget, after.budget):
                 after = self._postpone_stuck(key, after, until=self._loop.time() + _RECREATION_SECONDS)
             self._budgets.add(after)
             self._on_status(key, after.budget, read(raw, "status", "disruptedPods") or ())
+        else:
+            self._ever_queued.discard(key)
 
         if before is None or after is None or _may_protect_other_pods(change, before.budget, after.budget):
             self._wake_nodes_to_regroup(key, after)
@@ -272,6 +276,13 @@ class EvictionScheduler:
                 self._wake(node)
         else:
             self._dispatch(key)
+
+    def _most_pods(self, key: BudgetKey, change: Change[dict[str, Any]], before: KnownBudget | None) -> int:
+        """Return the number of pods below which a changed PDB has lost a pod, or 0 to start counting anew."""
+        if before is None or key not in self._ever_queued:
+            return 0  # a `Drainer` also sees the rollouts and scale-downs of workloads that it has never drained
+        has_same_spec = isinstance(change, Updated) and read(change.old, "spec") == read(change.new, "spec")
+        return before.most_pods if has_same_spec else 0
 
     def _postpone_stuck(self, key: BudgetKey, stuck: KnownBudget, *, until: float) -> KnownBudget:
         """Return the state to store for a PDB that counts as stuck only if it still looks stuck at the given time."""

@@ -247,3 +247,52 @@ async def test_next_pod_is_evicted_if_the_pdb_still_allows_it_after_two_seconds(
     server.later(0.5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 101}})  # rechecks at 1.5 s and 2.5 s
     await drain(api, "n0")
     assert [at for at, _, name in server.evicted if name == waiting] == [pytest.approx(2.2)]
+
+
+LOST_POD = "; but it has lost a pod, so first check whether that pod has failed to be recreated"
+
+
+def pods(count: int, **status: int) -> dict[str, Any]:
+    return {"status": {"expectedPods": count, **status}}
+
+
+@pytest.mark.parametrize(
+    ("before_drain", "during_drain", "addition"),
+    [
+        ([], [pods(2)], LOST_POD),
+        ([], [pods(2, currentHealthy=1), pods(2, currentHealthy=2)], LOST_POD),
+        ([], [pods(1), pods(2)], LOST_POD),
+        ([pods(2)], [pods(3), pods(2)], LOST_POD),
+        ([pods(2)], [], ""),
+        ([pods(2)], [pods(1), pods(2)], ""),
+        ([], [{"spec": {"selector": {"matchLabels": None}}}, pods(2, observedGeneration=2)], ""),
+    ],
+    ids=["lost", "while unready", "one of two is back", "added first", "before the drain", "recreated", "new selector"],
+)
+async def test_stuck_pdb_advice_mentions_a_lost_pod(server, api, before_drain, during_drain, addition):
+    """When a PDB requires all of its pods, the advice should mention a lost pod only if the drain saw that loss."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=2, expected=3))
+    other, node = server.nodes(2)
+    server.pod(other, "other")
+    server.pod(node)
+    async with drainer_of(api) as drainer:
+        for name, changes in ((other, before_drain), (node, during_drain)):
+            await drainer.step(name)
+            for change in changes:
+                server.patch(BUDGETS, "web", change)
+                await asyncio.sleep(6)
+        assert (await drainer.step(node)).message.endswith(f"{STUCK_PDB_ADVICE}{addition})")
+
+
+async def test_lost_pod_is_remembered_for_the_next_node(server, api):
+    """When the pod that was evicted from one node is not recreated, the next node's drain should mention that."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1, healthy=3))
+    for node in server.nodes(2):
+        server.pod(node)
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(2)
+        assert (await drainer.step("n0")).done
+        server.patch(BUDGETS, "web", pods(2, currentHealthy=2, disruptionsAllowed=0))
+        await asyncio.sleep(6)
+        assert (await drainer.step("n1")).message.endswith(f"{STUCK_PDB_ADVICE}{LOST_POD})")
