@@ -14,6 +14,7 @@ Each field is judged independently. If fields were ranked, the runner-up would b
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection, Iterable, Sequence
 from enum import Enum, auto
@@ -164,6 +165,7 @@ class Evidence:
             # objects use them.
             named = WORD.findall(f"{schema.get('pattern', '')} {schema.get('enum', '')}")
             words = {word for word in named if text_stance(schema, word) is Stance.ASKS}
+            words |= self._special_defaults(steps)
             words |= (
                 peers.words if clues.exact_value and clues.fault != "base64" and not self.resource.sensitive else set()
             )
@@ -172,6 +174,21 @@ class Evidence:
             return _option("int-or-string", steps)  # For an IntOrString, Go's error names its integer type.
         usual = [*types_of(schema)[:1], *(name for name, _ in peers.types.most_common(1))]
         return _option(clues.fault or next((name for name in usual if name != clues.found), ""), steps)
+
+    def _special_defaults(self, steps: Steps) -> set[str]:
+        """Return a field's default strings that the check would reject, although the error is not about them.
+
+        The API server sets a default before admission, so a policy must accept it. It can be part of a parent's default.
+        """
+        suspects = self.suspects
+        strings = []
+        for depth in range(len(steps) + 1):
+            schema = json.dumps({"default": schema_of(suspects.schema, steps[:depth]).get("default")}).encode()
+            strings += [
+                one.raw for one in values_at(schema, ("default", *steps[depth:])) if type_of(one.raw) == "string"
+            ]
+        rejected = [raw for raw in strings if suspects.check and suspects.check.judge(raw)]
+        return {json.loads(raw) for raw in rejected if not suspects.fits(raw)}
 
 
 @frozen

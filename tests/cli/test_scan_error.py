@@ -58,6 +58,18 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
         LIST + WEEK, {"after": TEXT | {"pattern": "^([0-9]+)|(Never)$"}}, [],
         {"after": "1w"}, "spec.after", "duration:spec.after --allow=Never",
     ),
+    "an empty default": (
+        LIST + WEEK, {"timeout": TEXT | {"default": ""}}, [{"timeout": ""}, {"timeout": ""}, {"timeout": "1h"}],
+        {"timeout": "1w"}, "spec.timeout", "duration:spec.timeout --allow=",
+    ),
+    "a default in the parent's default": (
+        LIST + WEEK, {"steps": {"type": "array", "items": ANY, "default": [{"timeout": "-1"}, {"timeout": "1h"}]}}, [],
+        {"steps": [{"timeout": "1w"}]}, "spec.steps[0].timeout", "duration:spec.steps[*].timeout --allow=-1",
+    ),
+    "a default that causes the error": (
+        LIST + WEEK, {"timeout": TEXT | {"default": "1w"}}, [{"timeout": "1h"}],
+        {"timeout": "1w"}, "spec.timeout", "duration:spec.timeout",
+    ),
     "a field whose pattern asks for weeks": (
         WEEK, {"ttl": TEXT | {"description": "A time.Duration."}, "retention": TEXT | {"pattern": "^[0-9]+[hdw]$"}}, [{"retention": "1w"}],
         {"ttl": "1w"}, "spec.ttl", "duration:spec.ttl",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -286,3 +287,29 @@ async def test_the_policy_lets_a_stored_null_pass(core: Cluster, printed: Any, p
         await core.patch(resource, "old", {"spec": spec("1m")}, namespace=namespace)
         with pytest.raises(AssertionError, match="denied request"):
             await core.kubectl("patch", *old, "--type=json", "-p", set_null)
+
+
+@pytest.mark.usefixtures("realapi_cluster")
+@pytest.mark.parametrize("default", ["", "-1"])
+async def test_offered_check_and_policy_accept_the_default(core: Cluster, capsys: Any, default: str) -> None:
+    """When a duration's default is not a duration, the check that `scan --error` offers should find only the object
+    that the error is about, and its policy should admit an object that omits the field.
+    """
+    resource = await core.widgets(schema={"type": "object", "properties": {"timeout": TEXT | {"default": default}}})
+    namespace = await core.namespace()
+    await core.discovered(resource)
+    for number, spec in enumerate([{"timeout": "1d"}, {"timeout": "1h"}, {}, {}, {}, {}]):
+        await core.create(resource, {"metadata": {"name": f"w{number}", "namespace": namespace}, "spec": spec})
+
+    async def run(*arguments: str) -> str:
+        await asyncio.to_thread(main, ["scan", *arguments, "--kubeconfig", str(core.kubeconfig)])
+        return capsys.readouterr().out
+
+    report = await run(str(resource), "--error", 'time: unknown unit "d" in duration "1d"')
+    (command,) = [line for line in report.splitlines() if "--check" in line and "--print-rules" not in line]
+    offered = shlex.split(command.partition(" scan ")[2])
+    assert [one["name"] for one in json.loads(await run(*offered, "-o", "json"))["bad"]] == ["w0"]
+    async with policy_applied(core, await run(*offered, "--print-rules")):
+        await in_force(core, resource, namespace, {"timeout": "1d"})
+        created = await core.create(resource, {"metadata": {"name": "new", "namespace": namespace}, "spec": {}})
+    assert created["spec"] == {"timeout": default}
