@@ -34,7 +34,7 @@ UNREADABLE = "Unreadable"
 UNSELECTED = "Unselected"
 """The `reason` of the Event about an object that has our finalizer but no longer matches the informer's selectors."""
 BURST = 25
-"""How many Events one object can get at once. After that it gets one every `REFILL_SECONDS`, as in client-go."""
+"""How many Events of one type an object can get at once. It then gets one every `REFILL_SECONDS`, as in client-go."""
 REFILL_SECONDS = 300.0
 _MESSAGE = 1000  # the longest message in bytes; the API server rejects more than 1024
 _KNOWN = 4096  # how many objects, and how many distinct Events, are remembered
@@ -88,7 +88,7 @@ class EventRecorder:
         self._kind_of = kind_of
         self._now = now
         self._series: OrderedDict[str, _Series] = OrderedDict()
-        self._allowances: OrderedDict[tuple[str, bool], _Allowance] = OrderedDict()
+        self._allowances: OrderedDict[tuple[str, bool, bool], _Allowance] = OrderedDict()
         self._unwritten: asyncio.Queue[_Series] = asyncio.Queue(_KNOWN)
         self._logged_at = float("-inf")
 
@@ -104,7 +104,7 @@ class EventRecorder:
             message: A sentence for people. A long message is truncated.
             warning: Give the Event the type Warning instead of Normal.
         """
-        if not self._is_allowed(obj.uid or obj.key, reason):
+        if not self._is_allowed(obj.uid or obj.key, reason, warning=warning):
             return
         text = message.encode("utf-8", "replace")  # a lone surrogate must not fail the reconcile
         message = excerpt(text.decode(), _MESSAGE - 30) if len(text) > _MESSAGE else text.decode()
@@ -129,10 +129,11 @@ class EventRecorder:
             self._unwritten.put_nowait(series)
         series.unwritten += 1
 
-    def _is_allowed(self, uid: str, reason: str) -> bool:
+    def _is_allowed(self, uid: str, reason: str, *, warning: bool) -> bool:
         """Take one token from an object's bucket. Return False if the bucket is empty."""
-        # The library's warnings have their own bucket, because routine Events can keep the other one empty.
-        bucket = (uid, reason in {UNREADABLE, UNSELECTED})
+        # Routine Events can keep a bucket empty. So each type has its own, as in client-go, and so do the library's
+        # warnings.
+        bucket = (uid, warning, reason in {UNREADABLE, UNSELECTED})
         now = asyncio.get_running_loop().time()
         allowance = self._allowances.get(bucket) or _Allowance(BURST, now)
         allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)

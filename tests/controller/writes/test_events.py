@@ -193,3 +193,17 @@ async def test_event_that_repeats_as_a_warning_becomes_a_warning(server, process
 
                 await step(act)
     assert [(event["type"], event["count"]) for event in server.objects(EVENTS)] == [("Warning", 3)]
+
+
+@pytest.mark.parametrize("routine_is_warning", [False, True])
+async def test_each_type_has_its_own_allowance(server, routine_is_warning):
+    """When Events of one type have used up an object's allowance, an Event of the other type should be written."""
+
+    async def act(context):
+        for _ in range(40):
+            context.event("Routine", "again", warning=routine_is_warning)
+        context.event("Rare", "once", warning=not routine_is_warning)
+
+    async with stepping(server) as step:
+        await step(act)
+    assert {event["reason"]: event["count"] for event in server.objects(EVENTS)} == {"Routine": 25, "Rare": 1}
