@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -27,6 +28,7 @@ from eviction import (
     EvictionThrottle,
     Outcome,
     PassResults,
+    PodRef,
     evict_node,
     pods_to_evict,
 )
@@ -85,12 +87,18 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
     # The throttle remembers rejected evictions, so it must outlive the passes.
     throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
 
-    async def drain(node: KubeObject, limit: timedelta, context: Context) -> Requeue:
+    def pods_on(node: KubeObject) -> Sequence[PodRef]:
         # The index omits quarantined pods, but they are still running.
         invalid = [entry.to_dict() for entry in pods.lister.withheld()]
         here = [pod for pod in invalid if pod["spec"].get("nodeName") == node.name]
+        return pods_to_evict([*pods_by_node[node.name], *here])
+
+    async def prepare(
+        node: KubeObject, limit: timedelta, context: Context
+    ) -> Deadline | None:
+        """Cordon a node and record its state. Return a deadline if it is draining."""
         try:
-            remaining = pods_to_evict([*pods_by_node[node.name], *here])
+            remaining = pods_on(node)
         except ValueError:  # an unmanaged pod or an emptyDir volume; the pass logs it
             if SINCE in node.metadata.annotations:  # the node must not stay "drained"
                 patch = {"metadata": {"annotations": {STATE: "blocked"}}}
@@ -107,16 +115,16 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         elif was_cordoned and pods.health.state == "live":
             state = "drained"
         else:
-            return Requeue.DONE  # the cache may lack a pod, so the next pass decides
+            return None  # the cache may lack a pod, so the next pass decides
 
         patch = {"metadata": {"annotations": {STATE: state}}}
         await context.patch_object(NODES, node.name, patch)  # a no-op is not sent
-        if state != "draining":
-            return Requeue.DONE
+        return deadline if state == "draining" else None
 
+    async def evict(node: KubeObject, deadline: Deadline, context: Context) -> Requeue:
         context.check_leader()
         result = await evict_node(
-            manager.api, node.name, remaining, throttle=throttle, deadline=deadline
+            manager.api, node.name, pods_on(node), throttle=throttle, deadline=deadline
         )
         for attempt in result.results:
             if attempt.outcome is Outcome.EVICTED:
@@ -135,22 +143,31 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         results = PassResults(floor=1.0)
         mark = throttle.mark()
         selected = set()
+        deadlines: dict[str, Deadline | None] = {}
 
-        async def visit(node: KubeObject) -> None:
+        async def cordon_or_release(node: KubeObject) -> None:
             # An error on one node is collected, and does not stop the other nodes.
-            with results.collect(node.name) as report:
+            with results.collect(node.name):
                 if timeouts := timeouts_for(node):
                     selected.add(node.name)
-                    report(await drain(node, min(timeouts), context))
+                    deadlines[node.name] = await prepare(node, min(timeouts), context)
                 elif not maintenances.lister.complete:
                     return  # a quarantined Maintenance may still select the node
                 elif SINCE in node.metadata.annotations:
                     await context.edit(NODES, node.name, release)
 
+        async def drain(node: KubeObject) -> None:
+            with results.collect(node.name) as report:
+                deadline = deadlines.get(node.name)
+                if deadline is not None and timeouts_for(node):  # it is still selected
+                    report(await evict(node, deadline, context))
+
         async with asyncio.TaskGroup() as visits:
-            for node in nodes.lister.list():
-                # After a second, a slow node continues while the next one starts.
-                await asyncio.wait([visits.create_task(visit(node))], timeout=1)
+            # Cordon all selected nodes first, so that no pod moves to one of them.
+            for visit in (cordon_or_release, drain):
+                for node in nodes.lister.list():
+                    # After a second, a slow node continues while the next one starts.
+                    await asyncio.wait([visits.create_task(visit(node))], timeout=1)
         for name, error in results.errors.items():
             log.warning("%s: %s", name, error)
         throttle.prune(selected, mark=mark)

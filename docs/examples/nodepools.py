@@ -17,6 +17,7 @@ to `create` and `patch` Events.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -121,8 +122,11 @@ async def run(
 
     `switch_off` receives the name of a drained node, and must be idempotent.
     """
+    clock = asyncio.get_running_loop().time
+    resume_at = clock()
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
+        nonlocal resume_at
         name, pool_name = node.name, node.metadata.labels[POOL]
         try:
             spec = pools.lister.get(pool_name, namespace=namespace).spec
@@ -138,6 +142,12 @@ async def run(
             return None
         if SINCE not in node.metadata.annotations:
             node = await context.edit(NODES, name, begin)
+            if SINCE in node.metadata.annotations:  # a webhook may have undone the edit
+                resume_at = clock() + 1
+        # All drains pause until no node has been cordoned for a second. Otherwise pods
+        # would move to the nodes that are still in the queue, and be evicted again.
+        if (pause_seconds := resume_at - clock()) > 0:
+            return Requeue.after(pause_seconds)
 
         context.check_leader()
         # Do not pass a deadline, because a step evicts nothing once that has expired.

@@ -1,0 +1,124 @@
+"""maintenance.py and nodepools.py cordon a whole batch of nodes before they evict its pods."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer.resources import EVENTS, NODES
+from informer.testing import End, faults, match
+from tests.docs.test_slow_nodes import manager
+from tests.eviction.drains.simulation import Simulation
+from tests.examples.test_examples import NODEPOOLS, example, running, use_virtual_clocks
+
+POOL = "hypershift.openshift.io/nodePool"
+BATCH = [f"n{number}" for number in range(12)]
+
+
+def maintenance(server, api):
+    """Return the operator, and a function that selects the batch."""
+    program = example("maintenance")
+    use_virtual_clocks(vars(program))
+    server.add_resource(program.MAINTENANCES)
+    body = {"metadata": {"name": "a"}, "spec": {"nodeSelector": {POOL: "a"}, "drainTimeout": "1h"}}
+    return program.run(manager(api)), lambda: server.create(program.MAINTENANCES, body)
+
+
+def nodepools(server, api, **replaced):
+    """Return the operator, and a function that selects the batch."""
+    program = example("nodepools")
+    use_virtual_clocks(vars(program))
+    vars(program).update(replaced)
+    server.add_resource(NODEPOOLS)
+    server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"replicas": len(BATCH)}})
+    operator = program.run(manager(api), "default", lambda _node: asyncio.sleep(0))
+    return operator, lambda: server.patch(NODEPOOLS, "a", {"spec": {"replicas": 0}})
+
+
+both_operators = pytest.mark.parametrize("arrange", [maintenance, nodepools])
+
+
+@pytest.fixture
+async def server():
+    async with Simulation() as server:
+        server.add_resource(EVENTS)
+        for node in server.nodes(len(BATCH)):
+            server.patch(NODES, node, {"metadata": {"labels": {POOL: "a"}}})
+            server.pod(node, node)
+        yield server
+
+
+def evicted_nodes(server):
+    return {node for _, node, _ in server.evicted}
+
+
+@both_operators
+@pytest.mark.parametrize("is_running", [False, True], ids=["at startup", "while running"])
+async def test_batch_is_cordoned_before_the_first_eviction(server, arrange, is_running):
+    """When cordoning a batch takes more than a second, and its first node keeps changing, it should evict nothing until
+    the last node is cordoned.
+    """
+    server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
+    async with server.api_client() as api, asyncio.timeout(60):
+        operator, select = arrange(server, api)
+        async with running(operator):
+            if is_running:
+                await asyncio.sleep(5)
+            select()
+            while not all(map(server.cordoned, BATCH)):
+                assert not server.asked
+                if server.cordoned("n0"):  # a change moves the node ahead of those from the initial list
+                    server.patch(NODES, "n0", {"metadata": {"labels": {"changed": f"{server.elapsed:.1f}"}}})
+                await asyncio.sleep(0.1)
+            await asyncio.sleep(10)
+    assert evicted_nodes(server) == {*BATCH}
+
+
+@both_operators
+@pytest.mark.parametrize(
+    "fault", [faults.status_answer(403, "Forbidden", "denied"), faults.NoAnswer(End.STALL)], ids=["rejected", "hanging"]
+)
+async def test_node_that_cannot_be_cordoned_holds_up_no_other(server, arrange, fault):
+    """When one node cannot be cordoned, it should evict the other nodes' pods within two seconds, and retry that node
+    without a hot loop.
+    """
+    server.faults.add(match("patch", NODES, name="n1"), fault, times=None)
+    async with server.api_client() as api:
+        operator, select = arrange(server, api)
+        select()
+        async with running(operator):
+            for seconds in (2, 18):
+                await asyncio.sleep(seconds)
+                assert evicted_nodes(server) == {*BATCH} - {"n1"}
+    assert sum(request.method == "PATCH" and request.name == "n1" for request in server.requests) <= 11
+
+
+async def test_undone_edit_does_not_pause_the_other_drains(server):
+    """When the edit of one node has no effect, as behind a mutating webhook, it should still drain the other nodes."""
+    program = example("nodepools")
+    use_virtual_clocks(vars(program))
+
+    def begin(node):
+        return node if node["metadata"]["name"] == "n1" else program.begin(node)
+
+    async with server.api_client() as api:
+        operator, select = nodepools(server, api, begin=begin)
+        select()
+        async with running(operator):
+            await asyncio.sleep(2)
+    assert evicted_nodes(server) >= {*BATCH} - {"n1"}
+
+
+async def test_maintenance_that_is_deleted_during_the_cordons_evicts_nothing(server):
+    """When a Maintenance is deleted while its nodes are being cordoned, it should evict no pod."""
+    server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api)
+        select()
+        async with running(operator):
+            await asyncio.sleep(3)
+            assert server.cordoned("n0")
+            server.delete(example("maintenance").MAINTENANCES, "a")
+            await asyncio.sleep(10)
+    assert not server.asked
