@@ -91,6 +91,7 @@ async def run(
     pods = SharedInformer(ApiListerWatcher(api, PODS))
     by_node = pods.add_index("node", lambda pod: [pod["spec"].get("nodeName", "")])
     throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+    timed_out: set[str] = set()  # the UIDs of the nodes whose timeout has been logged
 
     async def drain(node: KubeObject, deadline: Deadline) -> Requeue:
         if not node.get("spec", {}).get("unschedulable"):
@@ -98,9 +99,11 @@ async def run(
             return Requeue.NOW  # cordon the other nodes before these pods move
         remaining = eviction.pods_to_evict(by_node[node.name])
         if deadline.expired:
-            if remaining:
+            if remaining and node.metadata.uid not in timed_out:
+                timed_out.add(node.metadata.uid)
                 log.warning("%s: timed out with %d pods", node.name, len(remaining))
             return Requeue.DONE
+        timed_out.discard(node.metadata.uid)  # the timeout may have been extended
         result = await eviction.evict_node(
             api, node.name, remaining, throttle=throttle, deadline=deadline
         )
@@ -116,6 +119,7 @@ async def run(
             await each.wait_for_sync(timeout=60)
         while True:
             requeue = await one_pass(pools.lister, nodes.lister, drain, now)
+            timed_out &= {node.metadata.uid for node in nodes.lister.list()}
             delay = requeue.delay  # None means that no requeue was requested
             await asyncio.sleep(IDLE_SECONDS if delay is None else delay)
 

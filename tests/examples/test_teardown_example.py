@@ -49,6 +49,37 @@ async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptur
     assert "late: timed out with 1 pods" in caplog.messages
 
 
+async def test_timeout_is_logged_once_for_each_node(caplog: pytest.LogCaptureFixture) -> None:
+    """When two drains time out, it should log each node once, and again only if an extended timeout expires too."""
+
+    def logged() -> list[int]:
+        return [caplog.messages.count(f"{name}: timed out with 1 pods") for name in ("blue", "green")]
+
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        FakeEvictions(server)
+        for name in ("blue", "green"):
+            add_pool(server, name, "5s")
+            server.create(BUDGETS, budget(name, {"app": name}, allowed=0))
+        async with running(example("teardown").run(api, "default", set(), now)):
+            await asyncio.sleep(60)
+            assert logged() == [1, 1]
+            server.patch(NODEPOOLS, "blue", {"spec": {"nodeDrainTimeout": "90s"}}, namespace="default")
+            await asyncio.sleep(60)
+            assert logged() == [2, 1]
+
+
+async def test_negative_timeout_affects_only_its_own_node(caplog: pytest.LogCaptureFixture) -> None:
+    """When a NodePool has a negative timeout, it should log the error for that pool's node, and drain the other node."""
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        evictions = FakeEvictions(server)
+        add_pool(server, "negative", "-5m")
+        add_pool(server, "valid")
+        async with running(example("teardown").run(api, "default", set(), now)):
+            await asyncio.sleep(5)
+    assert evictions.evicted == ["default/valid"]
+    assert "negative: the timeout of Deadline.since" in caplog.text
+
+
 async def test_all_nodes_are_cordoned_first_whatever_a_pool_is_called() -> None:
     """When several NodePools are terminating, and one has a name that is too long for a label, the example should cordon
     the nodes of all the others, and only then evict their pods.
