@@ -163,7 +163,8 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
                     report(await evict(node, deadline, context))
 
         async with asyncio.TaskGroup() as visits:
-            # Cordon all selected nodes first, so that no pod moves to one of them.
+            # Cordon all selected nodes first, so that no pod moves to one of them. A
+            # node for which `prepare` fails or is slow can still receive pods.
             for visit in (cordon_or_release, drain):
                 for node in nodes.lister.list():
                     # After a second, a slow node continues while the next one starts.

@@ -14,7 +14,7 @@ from informer.core.errors import ApiError, hide_credentials
 from informer.core.problems import excerpt
 
 _CAUSES = re.compile(
-    r"conversion webhook for "
+    r"conversion webhook for |convert CR from an invalid group/version"
     r"|unable to transform key|failed to decrypt|no matching (?:key was|prefix) found"
     r"|corrupt object|proto: |: unexpected EOF$|illegal base64|cannot unmarshal|couldn't get version/kind|no kind \S+ is registered"
 )
@@ -67,7 +67,7 @@ def named_objects(error: ApiError, *, namespaced: bool) -> dict[str, str]:
 
 
 def _reason_suffix(cause: Mapping[str, str]) -> str:
-    """Return `: ` and the reason in a cause, if it has one. The transport has already hidden any sensitive values."""
+    """Return `: ` and the reason in a cause, if it has one. The transport has redacted it like the message."""
     # Omit the preamble, which calls the object corrupt whatever the reason is.
     reason = cause.get("message", "").split("AdditionalErrorMsg: ", 1)[-1]
     line = hide_credentials(" ".join(reason.split()))

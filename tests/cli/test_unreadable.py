@@ -168,13 +168,14 @@ async def test_reason_in_the_causes_is_shown(cli, server, caplog, reason, shown,
         assert word not in outcome.out + outcome.err + caplog.text
 
 
-async def test_unnamed_object_is_reported_with_its_own_reason(cli, server):
+@pytest.mark.parametrize("reason", ["unexpected EOF", "request to convert CR from an invalid group/version: a.test/v1"])
+async def test_unnamed_object_is_reported_with_its_own_reason(cli, server, reason):
     """When the list fails at a named object and then at an unnamed one, `scan` should give each its own reason."""
     keys = fill(server, 5)
     first = faults.status_answer(500, "", NOT_DECRYPTED.format(keys[0]))
     server.faults.add(match("list", NODEPOOLS), first, times=2)
-    choke_on(server, [keys[3]], "unexpected EOF")
+    choke_on(server, [keys[3]], reason)
     outcome = await cli("scan", str(NODEPOOLS), "-A")
     assert "no matching prefix found" in outcome.out
-    assert f"follows {keys[2]}; its error is: unexpected EOF. The stored data may be intact" in outcome.err
+    assert f"follows {keys[2]}; its error is: {reason}. The stored data may be intact" in outcome.err
     assert "etcdctl" not in outcome.out + outcome.err
