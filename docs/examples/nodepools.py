@@ -124,6 +124,7 @@ async def run(
     """
     clock = asyncio.get_running_loop().time
     resume_at = clock()
+    retiring: set[str] = set()  # the UIDs of the nodes that have joined a batch
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
         nonlocal resume_at
@@ -136,16 +137,19 @@ async def run(
                 await context.patch({"metadata": {"annotations": paused}})
             return None  # the NodePool's next change triggers a reconcile
         if spec.replicas != 0:
+            retiring.discard(node.uid)
             if SINCE in node.metadata.annotations:  # it was scaled up again
                 drainer.forget(name)
                 await context.edit(NODES, name, release)
             return None
         if SINCE not in node.metadata.annotations:
             node = await context.edit(NODES, name, begin)
-            if SINCE in node.metadata.annotations:  # a webhook may have undone the edit
-                resume_at = clock() + 1
-        # All drains pause until no node has been cordoned for a second. Otherwise pods
-        # would move to the nodes that are still in the queue, and be evicted again.
+        # All drains pause until no node has joined for a second. Otherwise pods would
+        # move to the nodes that are still in the queue, and be evicted again. A node
+        # joins only once, so it cannot hold up the others if its edit is undone.
+        if node.uid not in retiring:
+            retiring.add(node.uid)
+            resume_at = clock() + 1
         if (pause_seconds := resume_at - clock()) > 0:
             return Requeue.after(pause_seconds)
 
@@ -178,6 +182,7 @@ async def run(
         context.check_leader()
         await switch_off(name)
         await context.delete(NODES, name)
+        retiring.discard(node.uid)
         return None
 
     def nodes_of(pool: NodePool) -> list[str]:

@@ -110,6 +110,37 @@ async def test_undone_edit_does_not_pause_the_other_drains(server):
     assert evicted_nodes(server) >= {*BATCH} - {"n1"}
 
 
+async def test_node_that_keeps_losing_its_annotations_holds_up_no_other(server):
+    """When another client keeps removing one node's annotations, it should still drain the other nodes."""
+    async with server.api_client() as api:
+        operator, select = nodepools(server, api)
+        server.pod("n1", stops_after=None)  # so that the node is not deleted
+        select()
+        async with running(operator):
+            for _ in range(4):
+                await asyncio.sleep(0.5)
+                server.patch(NODES, "n1", {"metadata": {"annotations": None}})
+    assert evicted_nodes(server) >= {*BATCH} - {"n1"}
+
+
+async def test_half_cordoned_batch_is_completed_before_the_first_eviction(server):
+    """When the operator restarts halfway through cordoning a batch, it should cordon the rest before it evicts."""
+    program = example("nodepools")
+    use_virtual_clocks(vars(program))
+    for node in sorted(BATCH)[:6]:
+        server.patch(NODES, node, program.begin(server.get(NODES, node)))
+    server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
+    async with server.api_client() as api, asyncio.timeout(60):
+        operator, select = nodepools(server, api)
+        select()
+        async with running(operator):
+            while not all(map(server.cordoned, BATCH)):
+                assert not server.asked
+                await asyncio.sleep(0.1)
+            await asyncio.sleep(10)
+    assert evicted_nodes(server) == {*BATCH}
+
+
 async def test_maintenance_that_is_deleted_during_the_cordons_evicts_nothing(server):
     """When a Maintenance is deleted while its nodes are being cordoned, it should evict no pod."""
     server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
