@@ -183,10 +183,10 @@ class Evidence:
         suspects = self.suspects
         strings = []
         for depth in range(len(steps) + 1):
-            schema = json.dumps({"default": schema_of(suspects.schema, steps[:depth]).get("default")}).encode()
-            strings += [
-                one.raw for one in values_at(schema, ("default", *steps[depth:])) if type_of(one.raw) == "string"
-            ]
+            default = schema_of(suspects.schema, steps[:depth]).get("default")
+            wrapped = json.dumps({"default": default}).encode()  # so that the path is never empty
+            found = values_at(wrapped, ("default", *steps[depth:]))
+            strings += [one.raw for one in found if type_of(one.raw) == "string"]
         rejected = [raw for raw in strings if suspects.check and suspects.check.judge(raw)]
         return {json.loads(raw) for raw in rejected if not suspects.fits(raw)}
 

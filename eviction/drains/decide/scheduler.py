@@ -281,8 +281,7 @@ class EvictionScheduler:
         """Return the number of pods below which a changed PDB has lost a pod, or 0 to start counting anew."""
         if before is None or key not in self._ever_queued:
             return 0  # a `Drainer` also sees the rollouts and scale-downs of workloads that it has never drained
-        has_same_spec = isinstance(change, Updated) and read(change.old, "spec") == read(change.new, "spec")
-        return before.most_pods if has_same_spec else 0
+        return before.most_pods if _keeps_spec(change) else 0
 
     def _postpone_stuck(self, key: BudgetKey, stuck: KnownBudget, *, until: float) -> KnownBudget:
         """Return the state to store for a PDB that counts as stuck only if it still looks stuck at the given time."""
@@ -347,8 +346,12 @@ def _may_await_replacement(change: Change[dict[str, Any]], before: Budget, after
     return bool(read(change.old, "status", "expectedPods") != read(change.new, "status", "expectedPods"))
 
 
+def _keeps_spec(change: Change[dict[str, Any]]) -> bool:
+    return isinstance(change, Updated) and read(change.old, "spec") == read(change.new, "spec")
+
+
 def _may_protect_other_pods(change: Change[dict[str, Any]], before: Budget, after: Budget) -> bool:
     """Return whether a change to a PDB can alter the set of pods that need its permission to be evicted."""
-    if not isinstance(change, Updated) or read(change.old, "spec") != read(change.new, "spec"):
+    if not _keeps_spec(change):
         return True
     return before.spares_unready != after.spares_unready

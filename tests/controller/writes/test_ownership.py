@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from itertools import count
 
 import pytest
@@ -206,6 +206,22 @@ async def test_dependent_that_is_never_collected_causes_one_warning(server, site
     (warning,) = warnings(caplog)
     assert "shop/a waits for configmaps.v1 shop/c, which still belongs to an earlier Website a" in warning
     assert server.objects(CONFIG_MAPS) == [stale]
+
+
+async def test_uncollected_dependent_causes_a_warning_even_if_the_error_is_caught(server, site, caplog):
+    """When a reconcile catches the RetryError about a predecessor's dependent and requeues, it should still warn."""
+    body = config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
+    server.create(CONFIG_MAPS, body)
+
+    async def reconcile(_, context):
+        with suppress(RetryError):
+            await context.apply(CONFIG_MAPS, config_map())
+        return Requeue.after(30)
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(900)
+    (warning,) = warnings(caplog)
+    assert "has not been garbage-collected" in warning
 
 
 async def test_removing_one_entry_from_a_shared_config_map_keeps_the_others(server):
