@@ -57,6 +57,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """
 
     _clock_resolution: float  # set by asyncio
+    _has_virtual_time = True  # read by leader election, which must not import this package
 
     def __init__(self, *, grace: float = 0.001, silence_limit: float = 3.0, job_limit: float = 60.0) -> None:
         self._now = START

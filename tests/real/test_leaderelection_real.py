@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import signal
 import sys
+from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ import yaml
 from attrs import Factory, define
 from kubernetes_asyncio.client import ApiException
 
+from informer.controller import LeaderElector
 from tests.controller.operating import LEASES
 from tests.controller.test_names import NO_FIELD_MANAGER, NO_LEASE, VALID
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
@@ -177,6 +179,39 @@ async def test_failed_leader_never_writes_after_its_successor(election: Election
     leaders = election.leaders()
     assert len(leaders) >= 4
     assert len(leaders) == len(set(leaders)), "one led again"
+
+
+BLOCKED_LEADER = f"""
+import importlib, sys, time
+from informer import connect
+from informer.controller import LeaderElector
+
+async def main(kubeconfig, namespace):
+    async with connect(kubeconfig=kubeconfig) as api, LeaderElector(api, "operator", namespace=namespace).lead():
+        print("leading", flush=True)
+        time.sleep({GIVE_UP_SECONDS})
+
+importlib.import_module(sys.argv[1]).run(main(*sys.argv[2:]))
+"""
+
+
+@pytest.mark.one_client
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+async def test_blocked_leader_ends_before_its_standby_takes_over(core: Cluster, loop: str) -> None:
+    """When a leader blocks a real event loop, its process should have exited by the time that a standby leads."""
+    namespace = await core.namespace()
+    command = (sys.executable, "-c", BLOCKED_LEADER, loop, str(core.kubeconfig), namespace)
+    leader = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE)
+    try:
+        async with asyncio.timeout(GIVE_UP_SECONDS):
+            assert await leader.stdout.readline() == b"leading\n"
+            async with LeaderElector(core.client, "operator", namespace=namespace).lead():
+                assert leader.returncode == 1
+    finally:
+        with suppress(ProcessLookupError):
+            leader.kill()
+        _, errors = await leader.communicate()
+    assert b"this process ends" in errors
 
 
 @pytest.mark.one_client

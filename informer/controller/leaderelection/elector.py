@@ -82,6 +82,10 @@ def has_ended(leadership: Leadership) -> bool:
     return False
 
 
+def _exit_process(_reason: str) -> None:
+    os._exit(1)
+
+
 class LeaderElector:
     """Elects one leader among several processes, using a Lease that is compatible with client-go's.
 
@@ -107,6 +111,8 @@ class LeaderElector:
         renew_deadline: The number of seconds after the last renewal at which the leader gives up.
         retry_period: The number of seconds between renewals, and between a standby's attempts.
         on_fatal: A function to call instead of terminating the process. It receives the reason, in another thread.
+            On a `VirtualTimeLoop`, the elector never terminates the process. It does call this function there, and
+            measures the delay before that call in real time.
 
     Raises:
         ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`,
@@ -124,7 +130,7 @@ class LeaderElector:
         lease_duration: int = 15,
         renew_deadline: float = 10.0,
         retry_period: float = 2.0,
-        on_fatal: Callable[[str], object] = lambda _reason: os._exit(1),
+        on_fatal: Callable[[str], object] = _exit_process,
     ) -> None:
         require_seconds("lease_duration", lease_duration)
         require_seconds("renew_deadline", renew_deadline)
@@ -356,6 +362,10 @@ class _Leadership:
         self._suspended = clock.suspended  # The suspended time as of when the timers were last set.
         self._valid_until = -math.inf
         self._watchdog = Watchdog(self._end_process)
+        # The watchdog counts real time, in which the Lease of a test on virtual time does not expire. It would
+        # terminate the whole test run at a breakpoint, or on a slow machine.
+        has_virtual_time = getattr(asyncio.get_running_loop(), "_has_virtual_time", False)
+        self._spares_process = has_virtual_time and on_fatal is _exit_process
         self._blocked = BlockedLoop(renew_deadline / 10)
         self._at_deadline = Watchdog(self._find_culprit)
         self.timeout = asyncio.timeout(None)
@@ -434,6 +444,8 @@ class _Leadership:
             self._blocked.find_culprit()
 
     def _end_process(self) -> None:
+        if self._spares_process:
+            return
         reason = f"{self.reason}. What ran under the lease did not end in {self._grace:g} s: this process ends"
         # Log from a separate thread. Logging would block forever if the code that blocks the event loop holds a log
         # handler's lock.

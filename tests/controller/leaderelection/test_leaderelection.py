@@ -795,6 +795,25 @@ asyncio.run(main())
     assert b"this process ends" in errors
 
 
+@pytest.mark.long
+async def test_real_pause_on_virtual_time_calls_only_an_explicit_on_fatal(
+    server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a test on virtual time pauses for longer than its Lease lasts, as at a breakpoint, it should stay the leader
+    and not be terminated. An elector with `on_fatal` should still call that function.
+    """
+    exits, called = [], threading.Event()
+    monkeypatch.setattr("os._exit", exits.append)
+    async with server.api_client() as api, LeaderElector(api, "plain", **SHORT).lead() as leadership:
+        longer = SHORT | {"lease_duration": 4}
+        async with LeaderElector(api, "explicit", on_fatal=lambda _reason: called.set(), **longer).lead():
+            assert called.wait(60)
+        await asyncio.sleep(5)
+        leadership.check()
+    assert exits == []
+    assert "default/plain was lost" not in caplog.text
+
+
 def test_module_doctest_passes() -> None:
     """When the examples in the docstrings of `leaderelection` are run with doctest, they should pass."""
     assert doctest.testmod(leaderelection).failed == 0
