@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import pickle
 
 import attrs
 import pytest
 
-from informer import DegradedListerWatcher, Deleted, KubeObject, ListOptions, checks
+from informer import DegradedListerWatcher, Deleted, KubeObject, ListOptions, SharedInformer, checks
 from tests.degraded.support import Scripted, bad, receive
 
 KNOWN_BAD = checks.known_bad({"team-a/x"})
@@ -39,14 +40,37 @@ async def test_known_bad_object_is_checked_but_not_decoded(check) -> None:
     assert (changed.entry.problems, deleted.last, len(source.quarantine)) == (listed.entry.problems, None, 0)
 
 
-async def test_deletion_of_a_served_object_is_decoded() -> None:
-    """When an object is deleted before its known-bad key has taken effect, handlers should get its final state."""
-    keys = set()
-    script = Scripted([bad("x")], events=[DELETED])
-    source = DegradedListerWatcher(script, checks=[checks.known_bad(keys)], decode=lambda obj: obj.name)
-    await source.list(ListOptions())
-    keys.add("team-a/x")
-    assert await receive(source) == [Deleted("team-a/x", "u-x", "3", "x")]
+class UnavailableKeys(set):
+    def __contains__(self, key):
+        if len(self):
+            raise OSError("the database is down")
+        return False
+
+
+@pytest.mark.parametrize(("container", "expected"), [(set, ["1"]), (UnavailableKeys, ["1", "3"])])
+async def test_deletion_after_a_new_key_is_not_decoded(container, expected) -> None:
+    """When an object's first event after its key was added is its deletion, it should not be decoded, and `on_delete`
+    should get the cached state. If the container raises, the deletion should be decoded as usual.
+    """
+    keys, decoded, deleted = container(), [], []
+
+    def decode(obj):
+        decoded.append(obj.resource_version)
+        return obj.resource_version
+
+    async def events():
+        await asyncio.sleep(1)
+        keys.add("team-a/x")
+        yield DELETED
+        await asyncio.sleep(60)
+
+    script = Scripted([bad("x")], events=events())
+    source = DegradedListerWatcher(script, checks=[checks.known_bad(keys)], decode=decode)
+    async with SharedInformer(source) as informer:
+        informer.add_handler(on_delete=deleted.append)
+        await asyncio.sleep(2)
+        assert (decoded, deleted) == (expected, expected[-1:])
+        assert (len(informer.lister), informer.lister.complete) == (0, True)
 
 
 def test_problem_has_only_public_fields() -> None:
