@@ -24,6 +24,7 @@ from typing import Generic, Literal, Protocol, TypeVar
 from attrs import evolve
 
 from informer.cache.backoff import LIMITER_PERIOD_SECONDS, MAX_BACKOFF_SECONDS, Limiter, RetryDelays
+from informer.cache.duplicate_keys import DuplicateKeyWarning
 from informer.cache.failure_log import FailureLog
 from informer.cache.idle_timeout import Cutoff, IdleTimeout
 from informer.cache.list_schedule import LIST_ATTEMPTS, ListSchedule
@@ -33,6 +34,7 @@ from informer.cache.streaming_lists import StreamingLists
 from informer.core._aio import TimeSlice
 from informer.core.arguments import require_seconds
 from informer.core.errors import ApiError, InformerError
+from informer.core.objects import is_recreated
 from informer.core.versions import is_older
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
@@ -64,8 +66,8 @@ class PendingList(Protocol[T_contra]):
 
     unidentifiable: int
 
-    def add(self, event: Item[T_contra] | Withheld, /) -> None:
-        """Add one object of the list."""
+    def add(self, event: Item[T_contra] | Withheld, /) -> Item[object] | Withheld | None:
+        """Add one object of the list, and return the earlier object with its key that it replaces, if any."""
         ...
 
     def discard(self, key: str, /) -> None:
@@ -130,6 +132,7 @@ class Reflector(Generic[T]):
         relist_period: The number of seconds between periodic lists, with 10 % of jitter, or None for no periodic
             lists.
         name: The name in log lines and errors. It defaults to the resource.
+        duplicate_keys: Warns about two objects of one list that have the same key.
     """
 
     def __init__(
@@ -149,6 +152,7 @@ class Reflector(Generic[T]):
         watch_timeout: float = timeouts.WATCH,
         relist_period: float | None = None,
         name: str = "",
+        duplicate_keys: DuplicateKeyWarning | None = None,
     ) -> None:
         self._source = source
         self._store = store
@@ -169,6 +173,7 @@ class Reflector(Generic[T]):
             consistent_first_list=consistent_first_list,
         )
         self._slow_call = SlowCallWarning(self._state.name, source.resource)
+        self._duplicate_keys = DuplicateKeyWarning() if duplicate_keys is None else duplicate_keys
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
         self._watch_has_failed = False  # whether a watch has failed since the last healthy watch
@@ -359,9 +364,11 @@ class Reflector(Generic[T]):
 
         def add(item: Item[T] | Withheld) -> None:
             try:  # `store_errors()` inlined, because a context manager per object is too slow
-                pending.add(item)
+                earlier = pending.add(item)
             except Exception as error:
                 raise StoreError from error
+            if earlier is not None:
+                self._duplicate_keys.check(self._state.name, self._source.resource, earlier, item)
 
         options = evolve(options, request_timeout=self._request_timeout)
         self._slow_call.expect_page(self._request_timeout)
@@ -457,7 +464,9 @@ class Reflector(Generic[T]):
             if isinstance(event, Deleted):
                 pending.discard(event.key)
             elif not isinstance(event, Bookmark):
-                pending.add(event)
+                earlier = pending.add(event)
+                if earlier is not None and is_recreated(earlier.uid, event.uid):  # otherwise it is an update
+                    self._duplicate_keys.check(self._state.name, self._source.resource, earlier, event)
             elif event.initial_events_end:
                 idle.allow(math.inf)
                 return pending, event.resource_version

@@ -252,9 +252,10 @@ class StorePendingList(Generic[T]):
         self._found: dict[str, Item[T] | Withheld] = {}
         self.unidentifiable = 0
 
-    def add(self, event: Item[T] | Withheld) -> None:
-        """Add one object. If it is unchanged, the stored instance is reused, so that a relist does not double the
-        memory.
+    def add(self, event: Item[T] | Withheld) -> Item[T] | Withheld | None:
+        """Add one object, and return the earlier object of this list that it replaces, if any.
+
+        If the object is unchanged, the stored instance is reused, so that a relist does not double the memory.
         """
         key = event.key
         old = self._old.items.get(key)
@@ -265,7 +266,11 @@ class StorePendingList(Generic[T]):
             and unchanged(old, event)
         ):
             event = old
+        earlier = self._found.setdefault(key, event)
+        if earlier is event:
+            return None
         self._found[key] = event
+        return earlier
 
     def discard(self, key: str) -> None:
         """Remove an object that was deleted during the initial events of a streaming list."""
@@ -390,13 +395,15 @@ def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> I
     return None
 
 
-def unchanged(old: Item[T], new: Item[T]) -> bool:
+def unchanged(old: Item[T], new: Item[T], *, needs_version: bool = True) -> bool:
     """Return whether two items have the same version and the same content.
 
     Content can change under the same version, for example through a new default in the CRD or a repaired conversion
-    webhook.
+    webhook. Items without a version count as changed, unless `needs_version` is False.
     """
-    if not new.resource_version or old.resource_version != new.resource_version:
+    if not new.resource_version and needs_version:
+        return False
+    if old.resource_version != new.resource_version:
         return False
     one, other = old.object, new.object
     if isinstance(one, KubeObject) and isinstance(other, KubeObject):
