@@ -172,7 +172,7 @@ class IndexData(Generic[T]):
 
     def put(self, item: Item[T]) -> None:
         """Index an object under its current values, and remove it from its previous ones."""
-        key = item.key
+        key = item.key  # docs/on-call.md reads this variable from the stack of a blocked process
         try:
             found = _strings(self.name, self.values(item.object))
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything, and it is logged

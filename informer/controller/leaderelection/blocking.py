@@ -8,6 +8,20 @@ import sys
 import threading
 import traceback
 from pathlib import PurePath
+from types import FrameType
+
+_OUR_PACKAGES = frozenset({"informer", "eviction"})
+# The packages that this library calls while it decodes or checks an object. They may call the program in turn.
+_INTERMEDIARIES = sys.stdlib_module_names | {
+    "attr",
+    "attrs",
+    "jsonschema",
+    "kubernetes",
+    "kubernetes_asyncio",
+    "msgspec",
+    "pydantic",
+    "yaml",
+}
 
 
 class BlockedLoop:
@@ -47,7 +61,7 @@ class BlockedLoop:
         self._longest, self._due = self._seconds, float("inf")
 
     def find_culprit(self) -> None:
-        """Record which task and coroutine are blocking the event loop right now, if any.
+        """Record which task and function are blocking the event loop right now, if any.
 
         Call this from another thread.
         """
@@ -56,12 +70,9 @@ class BlockedLoop:
         if task is None or top is None or self._loop.time() - self._due < self._period:
             return
         self._culprit = f" by the task {task.get_name()!r}"
-        for frame, line in traceback.walk_stack(top):
-            # Name the innermost coroutine. It made the blocking call, and is more useful than a frame deep in a
-            # library.
-            if frame.f_code.co_flags & inspect.CO_COROUTINE:
-                self._culprit += f", in {frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"
-                break
+        if frame := _frame_to_blame(top):
+            code = frame.f_code
+            self._culprit += f", in {code.co_name} ({PurePath(code.co_filename).name}:{frame.f_lineno})"
 
     def describe(self) -> str:
         """Describe the longest delay as a clause for an error message, or return an empty string if it was
@@ -72,3 +83,30 @@ class BlockedLoop:
         if self._culprit:
             return f"the event loop was blocked for about {self._seconds:.0f} s{self._culprit}"
         return f"the event loop was blocked, or the process paused, for about {self._seconds:.0f} s"
+
+
+def _frame_to_blame(top: FrameType) -> FrameType | None:
+    """Return the frame that made the blocking call, which is more useful than a frame deep in a driver.
+
+    That is the innermost coroutine, unless this library has since called a plain function of the program, such as a
+    model's validator, a check, an index function or a handler.
+    """
+    callback = None
+    for frame, _ in traceback.walk_stack(top):  # from the innermost frame outwards
+        package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
+        if package in _OUR_PACKAGES and callback is not None:
+            return callback
+        if frame.f_code.co_flags & inspect.CO_COROUTINE:
+            return frame
+        if _is_written_by_the_program(frame, package):
+            callback = frame
+    return None
+
+
+def _is_written_by_the_program(frame: FrameType, package: str) -> bool:
+    if package in _OUR_PACKAGES or package in _INTERMEDIARIES:
+        return False
+    if not package:  # the generated fast path of a model
+        return False
+    is_generated_constructor = frame.f_code.co_name == "__init__" and frame.f_code.co_filename.startswith("<")
+    return not is_generated_constructor

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import functools
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
+import attr
+import msgspec
 import pytest
 
-from informer import KubeObject
+from informer import DegradedListerWatcher, InformerFactory, KubeObject, ListOptions
 from informer.controller import Context, LeaderElector, NotLeaderError
-from informer.testing import FakeApiServer
+from informer.controller.leaderelection.blocking import BlockedLoop
+from informer.testing import FakeApiServer, FakeListerWatcher
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, operating, website
 
 
@@ -53,3 +59,72 @@ async def test_outage_is_not_blamed_on_a_blocked_loop() -> None:
                 await server.stop()
                 await asyncio.sleep(60)
     assert "blocked" not in str(raised.value)
+
+
+@pytest.fixture
+async def blocked():
+    blocked = BlockedLoop(1)
+    yield blocked
+    blocked.stop()
+
+
+@pytest.fixture
+def block(blocked):
+    """Provide a driver's blocking call, during which another thread looks for the culprit."""
+
+    def block():
+        asyncio.get_running_loop()._jump(5)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(blocked.find_culprit).result()
+
+    return block
+
+
+@pytest.mark.parametrize("role", ["check", "decode", "index", "handler"])
+async def test_blocking_callback_is_named(blocked, block, role):
+    """When a plain function of the program blocks an informer, it should be named, and not its decorator or driver."""
+
+    @functools.singledispatch
+    def callback(_obj):
+        block()
+        return []
+
+    arguments = {"check": {"checks": [callback]}, "decode": {"decode": callback}}.get(role, {})
+    async with FakeApiServer([WEBSITES]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        websites = factory.informer(WEBSITES, **arguments)
+        if role == "index":
+            websites.add_index("any", callback)
+        if role == "handler":
+            websites.add_handler(on_add=callback)
+        await websites.wait_for_sync(timeout=60)
+        server.create(WEBSITES, website())
+        await asyncio.sleep(30)
+    assert ", in callback (test_blocking.py:" in blocked.describe()
+
+
+@pytest.mark.parametrize("library", ["dataclasses", "attrs", "msgspec", "pydantic"])
+async def test_blocking_model_is_named(blocked, block, library):
+    """When a model's own code blocks a list, it should be named, and not the generated code that calls it."""
+
+    def validate(_self, *_context):
+        block()
+
+    if library == "dataclasses":
+        model = dataclasses.make_dataclass("Model", [("spec", dict)], namespace={"__post_init__": validate})
+    elif library == "attrs":
+        model = attr.make_class("Model", {"spec": attr.ib(type=dict, validator=[validate])})
+    elif library == "msgspec":
+        model = msgspec.defstruct("Model", [("spec", dict)], namespace={"__post_init__": validate})
+    else:
+        base = pytest.importorskip("pydantic").BaseModel
+        model = type("Model", (base,), {"__annotations__": {"spec": dict}, "model_post_init": validate})
+    source = FakeListerWatcher(WEBSITES)
+    source.create("a", {"domain": "a.test"})
+    await DegradedListerWatcher(source, model=model).list(ListOptions())
+    assert ", in validate (test_blocking.py:" in blocked.describe()
+
+
+async def test_coroutine_is_named_instead_of_its_driver(blocked, block):
+    """When a coroutine of the program calls a blocking function, it should name the coroutine."""
+    block()
+    assert ", in test_coroutine_is_named_instead_of_its_driver (" in blocked.describe()
