@@ -17,6 +17,10 @@ _CAUSES = re.compile(
     r"conversion webhook for |convert CR from an invalid group/version"
     r"|unable to transform key|failed to decrypt|no matching (?:key was|prefix) found"
     r"|corrupt object|proto: |: unexpected EOF$|illegal base64|cannot unmarshal|couldn't get version/kind|no kind \S+ is registered"
+    # The damaged JSON of a custom resource. These words must begin the error of the list or of the watch cache, because
+    # an authorization webhook's invalid response causes them too.
+    r"|(?:^[^:]+|failed to list \S+ Kind=\w+): (?:unexpected end of JSON input|invalid character |invalid metadata: "
+    r"|Object 'Kind' is missing|/, Kind=\w+ is unstructured)"
 )
 _CONVERSION = re.compile(r"conversion webhook for [^/ ]+/([a-z0-9-]+)")
 # EOF and timeouts do not count as unreachable, because one particular object may make the webhook crash or hang.

@@ -179,3 +179,52 @@ async def test_unnamed_object_is_reported_with_its_own_reason(cli, server, reaso
     assert "no matching prefix found" in outcome.out
     assert f"follows {keys[2]}; its error is: {reason}. The stored data may be intact" in outcome.err
     assert "etcdctl" not in outcome.out + outcome.err
+
+
+WITHOUT_KIND = """Object 'Kind' is missing in '{{"spec": {{"a": "it's",\n"password": "hunter2"}}}}'"""
+DAMAGED_JSON = [
+    "unexpected end of JSON input",
+    "invalid character 'x' after object key",
+    "invalid metadata: expected object, got string",
+    '/, Kind=NodePool is unstructured and is not suitable for converting to "a.test/v1"',
+    WITHOUT_KIND,
+]
+
+
+@pytest.mark.parametrize("sensitive", [False, True])
+@pytest.mark.parametrize("reason", DAMAGED_JSON)
+async def test_damaged_json_is_located(cli, server, caplog, reason, sensitive):
+    """When the stored JSON of a custom object is damaged, the informer should recommend `scan`, which should say where
+    the list fails. Neither should quote the object.
+    """
+    keys = fill(server, 5)
+    choke_on(server, [keys[3]], reason)
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        factory.informer(evolve(NODEPOOLS, sensitive=sensitive))
+        await asyncio.sleep(0.5)
+    assert "python -m informer scan" in caplog.text
+    error = (await cli("scan", str(NODEPOOLS), "-A")).error
+    assert f"follows {keys[2]}; its error is: {reason[:25]}" in error
+    assert "hunter2" not in error + caplog.text
+
+
+@pytest.mark.parametrize("reason", DAMAGED_JSON)
+async def test_invalid_json_of_an_authorizer_blames_no_object(cli, server, reason):
+    """When an authorization webhook returns invalid JSON, `scan` should not look for a damaged object."""
+    choke_on(server, fill(server, 3), f'Internal Server Error: "/apis/a.test/v1/nodepools": {reason}')
+    assert "the list fails at" not in (await cli("scan", str(NODEPOOLS), "-A")).error
+
+
+@pytest.mark.parametrize("padding", [0, 300_000], ids=["small", "cut off"])
+@pytest.mark.parametrize("has_gate", [False, True])
+async def test_object_without_a_kind_is_not_quoted(cli, server, has_gate, padding):
+    """When the server quotes a stored object in its message or in a cause, `scan` should show only the reason."""
+    reason = WITHOUT_KIND.format() + "x" * padding
+    causes = [{"field": "/registry/nodepools/default/a", "message": reason}]
+    gated = faults.status_answer(500, "StorageReadError", "failed to read one or more nodepools", causes=causes)
+    server.faults.add(
+        match("list", NODEPOOLS), gated if has_gate else faults.status_answer(500, "", reason), times=None
+    )
+    outcome = await cli("scan", str(NODEPOOLS), "-A")
+    assert "Object 'Kind' is missing in (not shown)" in outcome.out + outcome.err
+    assert "hunter2" not in outcome.out + outcome.err

@@ -17,6 +17,7 @@ from attrs import evolve
 from informer import InformerFactory, InformerOptions, Resource
 from informer.cli.main import execute
 from informer.cli.parser import parse
+from tests.docs.pages import page, tables
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.servers import OwnServer, own_server
 
@@ -180,3 +181,46 @@ async def test_scan_advises_no_deletion_of_intact_objects(gated_server, capsys, 
         is_broken = False
         assert not await scan(cluster, capsys, str(CONVERTED), "-A")
         assert [await cluster.get(CONVERTED, name, namespace="default") for name in "abc"] == created
+
+
+DAMAGES = {
+    "unexpected end of JSON input": lambda value: value[:-20],
+    "invalid character": lambda value: value.replace(b'"spec":', b'"spec"x'),
+    "'Kind' is missing": lambda value: value.replace(b'"kind":', b'"lost":'),
+    "is unstructured": lambda value: value.replace(b'"apiVersion":', b'"lost":'),
+    "invalid metadata": lambda value: value.replace(b'"metadata":', b'"metadata":1,"lost":'),
+}
+
+
+def runbook_verdict(printed):
+    """Return the column "Stored data" of the runbook's first row that matches the reason in the output of `scan`."""
+    rows = tables(page("on-call"))["An object that the server cannot read"]
+    reason = printed.partition("The stored data may be intact")[0]
+    return next(row[1] for row in rows if any(words in reason for words in row[0].split("`")[1::2]))
+
+
+@pytest.mark.parametrize(("gate", "place"), [(False, "follows default/a;"), (True, "widgets/default/b:")])
+async def test_scan_locates_damaged_json_without_quoting_it(gated_server, capsys, place):
+    """When a custom object's stored JSON is damaged, `scan` should locate it without printing its content. When a
+    conversion webhook returns invalid JSON, the runbook should call the objects intact.
+    """
+
+    async def webhook(_request):
+        return web.Response(text='{"cut off', content_type="application/json")
+
+    async def output_of_scan(resource):
+        assert await execute(parse(["scan", str(resource), "-A", "--kubeconfig", str(cluster.kubeconfig)]))
+        return " ".join("".join(capsys.readouterr()).split())
+
+    async with gated_server.cluster() as cluster, widgets_with_webhook(gated_server, cluster, webhook):
+        for name in "abc":
+            await cluster.create(STORED, {"metadata": {"name": name, "namespace": "default"}, "spec": {"a": "hunter2"}})
+        assert runbook_verdict(await output_of_scan(CONVERTED)) == "Intact"
+
+        key = coded(f"/registry/{STORED.group}/widgets/default/b".encode())
+        intact = base64.b64decode(gated_server.api.etcd("range", {"key": key})["kvs"][0]["value"])
+        for reason, damage in DAMAGES.items():
+            gated_server.api.etcd("put", {"key": key, "value": coded(damage(intact))})
+            printed = await output_of_scan(STORED)
+            assert [words in printed for words in (reason, place, "hunter2")] == [True, True, False], printed
+            assert runbook_verdict(printed) == "Possibly damaged"
