@@ -4,7 +4,8 @@ A Maintenance has `spec: {nodeSelector: {pool: blue}, drainTimeout: 10m}`. Every
 seconds, the operator makes one pass over the whole cluster and records each node's
 progress in an annotation. When a Maintenance is deleted, the operator uncordons its
 nodes, except those that someone else had already cordoned. A node with an unmanaged pod
-or an `emptyDir` volume is not drained, and the log says why.
+or an `emptyDir` volume is not drained, and the log says why. Each node's timeout starts
+with the first attempt to evict its pods.
 
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.
@@ -40,6 +41,7 @@ MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance"
 SINCE = "example.test/maintenance-since"
 STATE = "example.test/maintenance"
 KEEP_CORDON = "example.test/cordoned-before-maintenance"
+UNTRIED = "example.test/maintenance-untried"  # the timeout has not started
 log = logging.getLogger("maintenance")
 
 
@@ -59,16 +61,27 @@ class Maintenance:
 
 
 def cordon(node: dict[str, Any]) -> dict[str, Any]:
-    """Cordon a node, and store the time, so that a restart keeps the deadline."""
+    """Cordon a node, and mark it as untried unless its maintenance began earlier."""
     annotations = node["metadata"].setdefault("annotations", {})
     spec = node.setdefault("spec", {})
     if not spec.get("unschedulable"):
         annotations.pop(KEEP_CORDON, None)
     elif SINCE not in annotations:  # someone else has cordoned the node
         annotations[KEEP_CORDON] = "true"
-    annotations.setdefault(SINCE, datetime.now(UTC).isoformat())
+    if SINCE not in annotations:
+        annotations[SINCE] = datetime.now(UTC).isoformat()
+        annotations[UNTRIED] = "true"
     annotations[STATE] = "draining"
     spec["unschedulable"] = True
+    return node
+
+
+def start_timeout(node: dict[str, Any]) -> dict[str, Any]:
+    """Store the time of the first attempt, so that a restart keeps the deadline."""
+    annotations = node["metadata"].get("annotations", {})
+    if UNTRIED in annotations:
+        del annotations[UNTRIED]
+        annotations[SINCE] = datetime.now(UTC).isoformat()
     return node
 
 
@@ -77,7 +90,7 @@ def release(node: dict[str, Any]) -> dict[str, Any]:
     annotations = node["metadata"].get("annotations", {})
     if SINCE in annotations and KEEP_CORDON not in annotations:
         node.get("spec", {}).pop("unschedulable", None)
-    for key in (SINCE, STATE, KEEP_CORDON):
+    for key in (SINCE, STATE, KEEP_CORDON, UNTRIED):
         annotations.pop(key, None)
     return node
 
@@ -109,7 +122,8 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         if not was_cordoned or SINCE not in node.metadata.annotations:
             node = await context.edit(NODES, node.name, cordon)
         since = datetime.fromisoformat(node.metadata.annotations[SINCE])
-        deadline = Deadline.since(since, limit)
+        is_untried = UNTRIED in node.metadata.annotations
+        deadline = Deadline() if is_untried else Deadline.since(since, limit)
         if remaining:
             state = "timed out" if deadline.expired else "draining"
         elif was_cordoned and pods.health.state == "live":
@@ -156,11 +170,23 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
                 elif SINCE in node.metadata.annotations:
                     await context.edit(NODES, node.name, release)
 
+        async def record_first_attempt(node: KubeObject) -> None:
+            with results.collect(node.name):
+                await context.edit(NODES, node.name, start_timeout)
+
         async def drain(node: KubeObject) -> None:
             with results.collect(node.name) as report:
                 deadline = deadlines.get(node.name)
-                if deadline is not None and timeouts_for(node):  # it is still selected
-                    report(await evict(node, deadline, context))
+                timeouts = timeouts_for(node)
+                if deadline is None or not timeouts:
+                    return  # it is not draining, or is no longer selected
+                is_untried = deadline.remaining() is None
+                # If the API server is overloaded, the throttle allows no attempt yet.
+                if is_untried and throttle.peek(node.name) is None:
+                    deadline = Deadline.since(datetime.now(UTC), min(timeouts))
+                    # Do not wait, because a slow write would use up the timeout.
+                    visits.create_task(record_first_attempt(node))
+                report(await evict(node, deadline, context))
 
         async with asyncio.TaskGroup() as visits:
             # Cordon all selected nodes first, so that no pod moves to one of them. A

@@ -124,10 +124,11 @@ async def run(
     """
     clock = asyncio.get_running_loop().time
     resume_at = clock()
-    retiring: set[str] = set()  # the UIDs of the nodes that have joined a batch
+    paused_seconds = 0.0  # the total length of all pauses until `resume_at`
+    retiring: dict[str, float] = {}  # by UID, that total when the node joined a batch
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
-        nonlocal resume_at
+        nonlocal resume_at, paused_seconds
         name, pool_name = node.name, node.metadata.labels[POOL]
         try:
             spec = pools.lister.get(pool_name, namespace=namespace).spec
@@ -137,7 +138,7 @@ async def run(
                 await context.patch({"metadata": {"annotations": paused}})
             return None  # the NodePool's next change triggers a reconcile
         if spec.replicas != 0:
-            retiring.discard(node.uid)
+            retiring.pop(node.uid, None)
             if SINCE in node.metadata.annotations:  # it was scaled up again
                 drainer.forget(name)
                 await context.edit(NODES, name, release)
@@ -148,10 +149,14 @@ async def run(
         # move to the nodes that are still in the queue, and be evicted again. A node
         # joins only once, so it cannot hold up the others if its edit is undone.
         if node.uid not in retiring:
-            retiring.add(node.uid)
+            paused_seconds += 1 - max(resume_at - clock(), 0)
             resume_at = clock() + 1
-        if (pause_seconds := resume_at - clock()) > 0:
-            return Requeue.after(pause_seconds)
+            retiring[node.uid] = paused_seconds - 1  # without the second to come
+        # Nodes may never stop joining, so each node pauses for a minute at most.
+        may_pause = paused_seconds - retiring[node.uid] <= 60
+        seconds_left = resume_at - clock()
+        if may_pause and seconds_left > 0:
+            return Requeue.after(seconds_left)
 
         context.check_leader()
         # Do not pass a deadline, because a step evicts nothing once that has expired.
@@ -182,7 +187,7 @@ async def run(
         context.check_leader()
         await switch_off(name)
         await context.delete(NODES, name)
-        retiring.discard(node.uid)
+        retiring.pop(node.uid, None)
         return None
 
     def nodes_of(pool: NodePool) -> list[str]:

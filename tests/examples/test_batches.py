@@ -6,22 +6,22 @@ import asyncio
 
 import pytest
 
-from informer.resources import EVENTS, NODES
-from informer.testing import End, faults, match
+from informer.resources import EVENTS, NODES, PODS
+from informer.testing import End, faults, match, now
 from tests.docs.test_slow_nodes import manager
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.test_examples import NODEPOOLS, example, running, use_virtual_clocks
 
 POOL = "hypershift.openshift.io/nodePool"
+EVICTIONS = match("create", PODS, subresource="eviction")
 BATCH = [f"n{number}" for number in range(12)]
 
 
-def maintenance(server, api):
+def maintenance(server, api, timeout="1h"):
     """Return the operator, and a function that selects the batch."""
     program = example("maintenance")
     use_virtual_clocks(vars(program))
-    server.add_resource(program.MAINTENANCES)
-    body = {"metadata": {"name": "a"}, "spec": {"nodeSelector": {POOL: "a"}, "drainTimeout": "1h"}}
+    body = {"metadata": {"name": "a"}, "spec": {"nodeSelector": {POOL: "a"}, "drainTimeout": timeout}}
     return program.run(manager(api)), lambda: server.create(program.MAINTENANCES, body)
 
 
@@ -30,8 +30,6 @@ def nodepools(server, api, **replaced):
     program = example("nodepools")
     use_virtual_clocks(vars(program))
     vars(program).update(replaced)
-    server.add_resource(NODEPOOLS)
-    server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"replicas": len(BATCH)}})
     operator = program.run(manager(api), "default", lambda _node: asyncio.sleep(0))
     return operator, lambda: server.patch(NODEPOOLS, "a", {"spec": {"replicas": 0}})
 
@@ -42,7 +40,9 @@ both_operators = pytest.mark.parametrize("arrange", [maintenance, nodepools])
 @pytest.fixture
 async def server():
     async with Simulation() as server:
-        server.add_resource(EVENTS)
+        for resource in (EVENTS, NODEPOOLS, example("maintenance").MAINTENANCES):
+            server.add_resource(resource)
+        server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"replicas": len(BATCH)}})
         for node in server.nodes(len(BATCH)):
             server.patch(NODES, node, {"metadata": {"labels": {POOL: "a"}}})
             server.pod(node, node)
@@ -153,3 +153,114 @@ async def test_maintenance_that_is_deleted_during_the_cordons_evicts_nothing(ser
             server.delete(example("maintenance").MAINTENANCES, "a")
             await asyncio.sleep(10)
     assert not server.asked
+
+
+@both_operators
+@pytest.mark.parametrize("phase", ["cordons", "evictions"])
+async def test_restart_halfway_through_a_batch(server, arrange, phase):
+    """When the operator restarts after half of the cordons or evictions, it should evict each pod once, and none before
+    the whole batch is cordoned.
+    """
+    for requests in (match("patch", NODES), EVICTIONS):
+        server.faults.add(requests, faults.Delay(0.6), times=None)
+
+    async def run_until(is_reached):
+        has_cordoned_all = bool(server.asked)
+        while not is_reached():
+            has_cordoned_all = has_cordoned_all or all(map(server.cordoned, BATCH))
+            assert has_cordoned_all or not server.asked
+            await asyncio.sleep(0.1)
+
+    def is_halfway():
+        return (sum(map(server.cordoned, BATCH)) if phase == "cordons" else len(server.evicted)) >= 6
+
+    async with server.api_client() as api, asyncio.timeout(60):
+        operator, select = arrange(server, api)
+        select()
+        async with running(operator):
+            await run_until(is_halfway)
+        async with running(arrange(server, api)[0]):
+            await run_until(lambda: evicted_nodes(server) == {*BATCH})
+    assert len(server.evicted) == len(BATCH)
+
+
+def state_of(server, node):
+    return server.get(NODES, node)["metadata"]["annotations"]["example.test/maintenance"]
+
+
+@pytest.mark.parametrize("cause", ["slow evictions", "slow patches", "overload", "downtime"])
+async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
+    """When nodes wait for their first attempt for longer than the timeout, it should still drain them."""
+    if cause == "overload":
+        server.evictions.overload(times=1, retry_after=10)
+    else:
+        server.faults.add(match("patch", NODES) if cause == "slow patches" else EVICTIONS, faults.Delay(1), times=None)
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api, timeout="5s")
+        select()
+        if cause == "downtime":
+            async with running(operator):
+                await asyncio.sleep(5.5)
+            await asyncio.sleep(60)
+            operator, _ = maintenance(server, api)
+        async with running(operator):
+            await asyncio.sleep(60)
+    assert len([request for request in server.requests if request.subresource == "eviction"]) == len(BATCH)
+    failed_attempts = cause in {"overload", "downtime"}
+    assert [state_of(server, node) for node in BATCH].count("drained") == len(BATCH) - failed_attempts
+
+
+@pytest.mark.parametrize("first_run", ["blocked", "hanging", "older copy"])
+async def test_started_timeout_survives_a_restart(server, first_run):
+    """When this or an older copy of the operator has started a node's timeout, it should keep that deadline."""
+    server.budget("n0", 0)
+    if first_run == "hanging":
+        server.faults.add(EVICTIONS, faults.NoAnswer(End.STALL))
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api, timeout="1m")
+        select()
+        if first_run == "older copy":
+            annotations = {"example.test/maintenance-since": now().isoformat()}
+            server.patch(NODES, "n0", {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
+            await asyncio.sleep(20)
+        else:
+            async with running(maintenance(server, api)[0]):
+                await asyncio.sleep(20)
+        async with running(operator):
+            for seconds, state in ((38, "draining"), (5, "timed out")):
+                await asyncio.sleep(seconds)
+                assert state_of(server, "n0") == state
+
+
+def join(server, name):
+    server.create(NODES, {"metadata": {"name": name, "labels": {POOL: "a"}}})
+
+
+@pytest.mark.long
+async def test_nodes_that_keep_joining_pause_a_drain_for_a_minute(server):
+    """When a node joins the retiring pool every 0.8 s, it should drain the first nodes after a minute."""
+    async with server.api_client() as api:
+        operator, select = nodepools(server, api)
+        select()
+        async with running(operator):
+            for number in range(76):
+                assert number * 0.8 > 58 or not server.asked
+                await asyncio.sleep(0.8)
+                join(server, f"late-{number}")
+            assert evicted_nodes(server) == {*BATCH}
+
+
+async def test_long_drain_still_pauses_for_a_new_batch(server):
+    """When a batch joins while a node has been draining for over a minute, it should pause that drain too."""
+    server.pod("n0", stops_after=None)
+    async with server.api_client() as api:
+        operator, select = nodepools(server, api)
+        select()
+        async with running(operator):
+            await asyncio.sleep(70)
+            join(server, "late")
+            await asyncio.sleep(0.1)
+            pod = server.pod("n0", "new")
+            for seconds, is_evicted in ((0.8, False), (2, True)):
+                await asyncio.sleep(seconds)
+                assert any(name == pod for _, _, name in server.evicted) == is_evicted

@@ -413,7 +413,7 @@ async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureF
             assert [at for at, pod in server.asked if pod.startswith("blocked")] == pytest.approx(
                 [0, 30, 60, 90], abs=1
             )
-            assert [writes(f"n{number}") for number in range(4)] == [[0, 2], [0], [0, 11], []]
+            assert [writes(f"n{number}") for number in range(4)] == [[0, 0, 2], [0, 0], [0, 0, 11], []]
             assert sum("disruption budget blocked" in message for message in caplog.messages) == 4
 
             server.delete(program.MAINTENANCES, "blocked")
