@@ -5,13 +5,17 @@ from __future__ import annotations
 import base64
 import sqlite3
 from contextlib import closing
+from datetime import datetime
+from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 
 from attrs import frozen
 from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, Resource
 from informer.controller import Manager, Requeue
+from informer.testing import now
 from tests.controller.operating import CONFIG_MAPS, SECRETS
 from tests.docs.manifests import apply_a_file
 from tests.docs.pages import program
@@ -136,6 +140,22 @@ async def check_each_object(scene, register):
     assert set(pauses) == {300}
 
 
+async def poll_periodically(scene, register):
+    scene.names["PERIOD_SECONDS"] = 2
+    scene.names["datetime"] = SimpleNamespace(now=lambda _zone: now(), fromisoformat=datetime.fromisoformat)
+    polls = []
+
+    async def poll(_domain):
+        polls.append(now())
+
+    await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
+    register(scene.manager, poll)
+    await scene.until_status(lambda status: status["lastPoll"])
+    await scene.patch(scene.websites, "shop", spec={"domain": "new.test"})
+    await scene.until_status(lambda _status: len(polls) >= 3)
+    assert all((later - earlier).total_seconds() >= 2 for earlier, later in pairwise(polls))
+
+
 async def react_to_another_kind(scene, register):
     await scene.create(scene.websites, "shop", spec={"theme": "dark"})
     register(scene.manager)
@@ -166,6 +186,7 @@ RECIPES = {
     "howto/create: register": apply_a_file,
     "howto/operators: store_domains": call_a_driver,
     "howto/operators: check_domains": check_each_object,
+    "howto/operators: poll_websites": poll_periodically,
     "howto/operators: watch_themes": react_to_another_kind,
     "howto/ownership: register": write_to_another_namespace,
 }

@@ -337,6 +337,24 @@ async def test_malformed_domain_does_not_resolve():
     assert await load("howto/operators: check_domains")["resolves"]("a..test") is False
 
 
+class TestPolling(Websites):
+    program = "howto/operators: poll_websites"
+
+    def arrange(self):
+        super().arrange()
+        self.last_polls = {}
+
+    def register(self, manager):
+        self.names["PERIOD_SECONDS"] = 8
+        self.names["poll_websites"](manager, self.poll)
+
+    async def poll(self, domain):
+        self.last_polls[domain] = now()
+
+    def check_site(self, name):
+        assert (now() - self.last_polls[self.domain(name)]).total_seconds() < 9
+
+
 class TestExpiry(Websites):
     program = "howto/operators: expire_previews"
     omissions = (NO_SPEC, Change(WEBSITES, "shop/a", {"spec": {"lifetime": None}}))
