@@ -85,6 +85,14 @@ def start_timeout(node: dict[str, Any]) -> dict[str, Any]:
     return node
 
 
+def deadline_of(node: KubeObject, limit: timedelta) -> Deadline:
+    """Return a node's deadline, which never expires if the node is untried."""
+    annotations = node.metadata.annotations
+    if UNTRIED in annotations:
+        return Deadline()
+    return Deadline.since(datetime.fromisoformat(annotations[SINCE]), limit)
+
+
 def release(node: dict[str, Any]) -> dict[str, Any]:
     """Remove the operator's annotations from a node, and lift its own cordon."""
     annotations = node["metadata"].get("annotations", {})
@@ -121,9 +129,7 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
         was_cordoned = node.get("spec", {}).get("unschedulable")
         if not was_cordoned or SINCE not in node.metadata.annotations:
             node = await context.edit(NODES, node.name, cordon)
-        since = datetime.fromisoformat(node.metadata.annotations[SINCE])
-        is_untried = UNTRIED in node.metadata.annotations
-        deadline = Deadline() if is_untried else Deadline.since(since, limit)
+        deadline = deadline_of(node, limit)
         if remaining:
             state = "timed out" if deadline.expired else "draining"
         elif was_cordoned and pods.health.state == "live":
@@ -170,23 +176,19 @@ async def run(manager: Manager, resource: Resource = MAINTENANCES) -> None:
                 elif SINCE in node.metadata.annotations:
                     await context.edit(NODES, node.name, release)
 
-        async def record_first_attempt(node: KubeObject) -> None:
-            with results.collect(node.name):
-                await context.edit(NODES, node.name, start_timeout)
-
         async def drain(node: KubeObject) -> None:
             with results.collect(node.name) as report:
                 deadline = deadlines.get(node.name)
                 timeouts = timeouts_for(node)
                 if deadline is None or not timeouts:
-                    return  # it is not draining, or is no longer selected
-                is_untried = deadline.remaining() is None
-                # If the API server is overloaded, the throttle allows no attempt yet.
-                if is_untried and throttle.peek(node.name) is None:
-                    deadline = Deadline.since(datetime.now(UTC), min(timeouts))
-                    # Do not wait, because a slow write would use up the timeout.
-                    visits.create_task(record_first_attempt(node))
-                report(await evict(node, deadline, context))
+                    return
+                if deadline.remaining() is None:  # this is the node's first attempt
+                    if throttle.peek(node.name) is not None:
+                        return  # the API server is overloaded, so a later pass tries
+                    node = await context.edit(NODES, node.name, start_timeout)
+                    deadline = deadline_of(node, min(timeouts))
+                if timeouts_for(node):  # it is still selected after that edit
+                    report(await evict(node, deadline, context))
 
         async with asyncio.TaskGroup() as visits:
             # Cordon all selected nodes first, so that no pod moves to one of them. A

@@ -124,8 +124,8 @@ async def run(
     """
     clock = asyncio.get_running_loop().time
     resume_at = clock()
-    paused_seconds = 0.0  # the total length of all pauses until `resume_at`
-    retiring: dict[str, float] = {}  # by UID, that total when the node joined a batch
+    paused_seconds = 0.0  # the sum of all pauses, including the whole current one
+    paused_before_joining: dict[str, float] = {}  # in seconds, by a retiring node's UID
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue | None:
         nonlocal resume_at, paused_seconds
@@ -138,7 +138,7 @@ async def run(
                 await context.patch({"metadata": {"annotations": paused}})
             return None  # the NodePool's next change triggers a reconcile
         if spec.replicas != 0:
-            retiring.pop(node.uid, None)
+            paused_before_joining.pop(node.uid, None)
             if SINCE in node.metadata.annotations:  # it was scaled up again
                 drainer.forget(name)
                 await context.edit(NODES, name, release)
@@ -148,12 +148,14 @@ async def run(
         # All drains pause until no node has joined for a second. Otherwise pods would
         # move to the nodes that are still in the queue, and be evicted again. A node
         # joins only once, so it cannot hold up the others if its edit is undone.
-        if node.uid not in retiring:
-            paused_seconds += 1 - max(resume_at - clock(), 0)
+        if node.uid not in paused_before_joining:
+            paused_so_far = paused_seconds - max(resume_at - clock(), 0)
+            paused_before_joining[node.uid] = paused_so_far
+            paused_seconds = paused_so_far + 1
             resume_at = clock() + 1
-            retiring[node.uid] = paused_seconds - 1  # without the second to come
-        # Nodes may never stop joining, so each node pauses for a minute at most.
-        may_pause = paused_seconds - retiring[node.uid] <= 60
+        # Nodes may never stop joining, so each node pauses for a minute at most. If a
+        # batch takes longer than that to cordon, some pods can be evicted twice.
+        may_pause = paused_seconds - paused_before_joining[node.uid] <= 60
         seconds_left = resume_at - clock()
         if may_pause and seconds_left > 0:
             return Requeue.after(seconds_left)
@@ -187,7 +189,7 @@ async def run(
         context.check_leader()
         await switch_off(name)
         await context.delete(NODES, name)
-        retiring.pop(node.uid, None)
+        paused_before_joining.pop(node.uid, None)
         return None
 
     def nodes_of(pool: NodePool) -> list[str]:

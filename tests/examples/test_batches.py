@@ -190,7 +190,9 @@ def state_of(server, node):
 
 @pytest.mark.parametrize("cause", ["slow evictions", "slow patches", "overload", "downtime"])
 async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
-    """When nodes wait for their first attempt for longer than the timeout, it should still drain them."""
+    """When nodes wait for their first attempt for longer than the timeout, it should still drain them. Only the node
+    whose attempt has met the overload or the shutdown should time out.
+    """
     if cause == "overload":
         server.evictions.overload(times=1, retry_after=10)
     else:
@@ -202,7 +204,7 @@ async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
             async with running(operator):
                 await asyncio.sleep(5.5)
             await asyncio.sleep(60)
-            operator, _ = maintenance(server, api)
+            operator, _ = maintenance(server, api, timeout="5s")
         async with running(operator):
             await asyncio.sleep(60)
     assert len([request for request in server.requests if request.subresource == "eviction"]) == len(BATCH)
@@ -230,6 +232,22 @@ async def test_started_timeout_survives_a_restart(server, first_run):
             for seconds, state in ((38, "draining"), (5, "timed out")):
                 await asyncio.sleep(seconds)
                 assert state_of(server, "n0") == state
+
+
+async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
+    """When the start of a node's timeout cannot be stored, it should say why, and evict only once that is repaired."""
+    after_cordon = match("patch", NODES, name="n0", when=lambda _request: server.cordoned("n0"))
+    server.faults.add(after_cordon, faults.status_answer(403, "Forbidden", "denied"), times=None)
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api, timeout="5s")
+        select()
+        async with running(operator):
+            await asyncio.sleep(10)
+            assert evicted_nodes(server) == {*BATCH} - {"n0"}
+            assert "n0: 403" in caplog.text
+            server.faults.clear()
+            await asyncio.sleep(10)
+    assert state_of(server, "n0") == "drained"
 
 
 def join(server, name):
