@@ -10,6 +10,7 @@ import traceback
 from pathlib import PurePath
 from types import FrameType
 
+_ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS  # `*args, **kwargs`
 _OUR_PACKAGES = frozenset({"informer", "eviction"})
 # The packages that this library calls while it decodes or checks an object. They may call the program in turn.
 _INTERMEDIARIES = sys.stdlib_module_names | {
@@ -98,6 +99,8 @@ def _frame_to_blame(top: FrameType) -> FrameType | None:
             return callback
         if frame.f_code.co_flags & inspect.CO_COROUTINE:
             return frame
+        if callback is not None and frame.f_code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS:
+            continue  # probably the wrapper of a decorator
         if _is_written_by_the_program(frame, package):
             callback = frame
     return None

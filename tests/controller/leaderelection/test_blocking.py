@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import functools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import attr
 import msgspec
 import pytest
+from prometheus_client import Summary
 
 from informer import DegradedListerWatcher, InformerFactory, KubeObject, ListOptions
 from informer.controller import Context, LeaderElector, NotLeaderError
@@ -84,7 +84,7 @@ def block(blocked):
 async def test_blocking_callback_is_named(blocked, block, role):
     """When a plain function of the program blocks an informer, it should be named, and not its decorator or driver."""
 
-    @functools.singledispatch
+    @Summary("callback", "Its duration.", registry=None).time()
     def callback(_obj):
         block()
         return []
