@@ -215,6 +215,15 @@ async def test_invalid_json_of_an_authorizer_blames_no_object(cli, server, reaso
     assert "the list fails at" not in (await cli("scan", str(NODEPOOLS), "-A")).error
 
 
+async def test_damaged_json_is_located_after_an_error_of_the_watch_cache(cli, server):
+    """When the watch cache reports damaged JSON in a 429, as in Kubernetes 1.36, `scan` should search for the object."""
+    keys = fill(server, 5)
+    message = f"storage is (re)initializing: failed to list a.test/v1, Kind=NodePool: {DAMAGED_JSON[0]}"
+    server.faults.add(match("list", NODEPOOLS), faults.status_answer(429, "TooManyRequests", message))
+    choke_on(server, [keys[3]], DAMAGED_JSON[0])
+    assert f"follows {keys[2]};" in (await cli("scan", str(NODEPOOLS), "-A")).error
+
+
 @pytest.mark.parametrize("padding", [0, 300_000], ids=["small", "cut off"])
 @pytest.mark.parametrize("has_gate", [False, True])
 async def test_object_without_a_kind_is_not_quoted(cli, server, has_gate, padding):

@@ -211,6 +211,13 @@ def test_rejected_name_of_a_secret_is_shown(field, value):
     assert error.causes[0]["message"] == message
 
 
+@pytest.mark.parametrize("character", "kx")
+def test_only_the_first_character_of_an_encrypted_value_is_shown(character):
+    """When a sensitive object is not JSON, it should hide the invalid character, unless that suggests encryption."""
+    error = sensitive_error("data", f"invalid character '{character}' looking for beginning of value")
+    assert (f"'{character}'" in str(error)) == (character == "k")
+
+
 @pytest.mark.parametrize("item", ['"a"', '{"k":"a"}', "7"])
 def test_hidden_duplicate_keeps_the_next_error(item):
     """When another error follows a sensitive resource's duplicate list item, it should still be shown."""
