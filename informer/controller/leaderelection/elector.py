@@ -111,8 +111,8 @@ class LeaderElector:
         renew_deadline: The number of seconds after the last renewal at which the leader gives up.
         retry_period: The number of seconds between renewals, and between a standby's attempts.
         on_fatal: A function to call instead of terminating the process. It receives the reason, in another thread.
-            On a `VirtualTimeLoop`, the elector never terminates the process. It does call this function there, and
-            measures the delay before that call in real time.
+            On a `VirtualTimeLoop`, the elector never terminates the process. An explicit `on_fatal` is still called,
+            after a delay in real time.
 
     Raises:
         ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`,
