@@ -5,7 +5,7 @@ seconds, the operator makes one pass over the whole cluster and records each nod
 progress in an annotation. When a Maintenance is deleted, the operator uncordons its
 nodes, except those that someone else had already cordoned. A node with an unmanaged pod
 or an `emptyDir` volume is not drained, and the log says why. Each node's timeout starts
-with the first attempt to evict its pods.
+just before the first attempt to evict its pods.
 
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.

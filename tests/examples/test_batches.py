@@ -250,6 +250,32 @@ async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
     assert state_of(server, "n0") == "drained"
 
 
+async def test_maintenance_that_is_deleted_while_a_timeout_is_stored_evicts_nothing(server):
+    """When a Maintenance is deleted during the write before a node's first attempt, it should evict no pod."""
+    after_cordon = match("patch", NODES, name="n0", when=lambda _request: server.cordoned("n0"))
+    rule = server.faults.add(after_cordon, faults.Delay(0.8))
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api)
+        select()
+        async with running(operator):
+            await asyncio.sleep(0.5)
+            assert rule.hits == 1
+            server.delete(example("maintenance").MAINTENANCES, "a")
+            await asyncio.sleep(10)
+    assert not server.asked
+
+
+async def test_first_attempt_ends_at_the_deadline(server):
+    """When a node's first eviction hangs, it should time the node out without waiting for that request."""
+    server.faults.add(EVICTIONS, faults.NoAnswer(End.STALL))
+    async with server.api_client() as api:
+        operator, select = maintenance(server, api, timeout="5s")
+        select()
+        async with running(operator):
+            await asyncio.sleep(10)
+    assert state_of(server, "n0") == "timed out"
+
+
 def join(server, name):
     server.create(NODES, {"metadata": {"name": name, "labels": {POOL: "a"}}})
 

@@ -184,6 +184,7 @@ def sensitive_error(field, message):
         'Duplicate value: {"k":"a, b: hunter2"}',
         'Duplicate value: map[string]interface {}{"j":1, "k":"hunter2"}',
         'duplicate entries for key [="hunter2"]',
+        "invalid character 'k' looking for beginning of value hunter2",
         """Object 'Kind' is missing in '{"a": "hunter2"}' ({"a": "hunter2" ...)""",
     ],
 )

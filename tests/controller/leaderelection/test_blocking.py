@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -128,3 +129,17 @@ async def test_coroutine_is_named_instead_of_its_driver(blocked, block):
     """When a coroutine of the program calls a blocking function, it should name the coroutine."""
     block()
     assert ", in test_coroutine_is_named_instead_of_its_driver (" in blocked.describe()
+
+
+async def test_standard_library_is_not_named(blocked):
+    """When the standard library calls the blocking function, it should name that function, whatever its signature."""
+
+    def hook(*_args, **_kwargs):
+        asyncio.get_running_loop()._jump(5)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(blocked.find_culprit).result()
+
+    source = FakeListerWatcher(WEBSITES)
+    source.create("a", {})
+    await DegradedListerWatcher(source, decode=json.JSONEncoder(default=hook).encode).list(ListOptions())
+    assert ", in hook (test_blocking.py:" in blocked.describe()
