@@ -296,6 +296,20 @@ async def test_unfinished_list_is_invisible():
     assert bench.delivered() == [("delete", "a 1", "unknown"), ("add", "b 2")]
 
 
+async def test_changes_of_the_first_list_are_freed_in_batches(monkeypatch):
+    """When a large first list has been published, its changes should be freed over several iterations of the event
+    loop, so that the loop is not blocked.
+    """
+    bench, published = Bench(), []
+    monkeypatch.setattr(
+        type(bench.cache.handlers), "put_list", lambda _, deltas, **__: published.extend(deltas.values())
+    )
+    await bench.relist(*(good(obj(f"a{n}")) for n in range(5000)))
+    for left in (3000, 1000, 0):
+        assert sum(map(len, published)) == left
+        await asyncio.sleep(0)
+
+
 async def test_later_duplicate_in_a_list_wins():
     """When a LIST contains the same namespace/name several times, the cache should keep and deliver only the last
     occurrence.
