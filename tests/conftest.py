@@ -13,6 +13,7 @@ import asyncio
 import gc
 import inspect
 import os
+import random
 from collections.abc import Callable, Generator, Mapping
 
 import attrs
@@ -82,6 +83,12 @@ def _cheap_collections() -> None:
     """Many tests collect garbage, to see what is left; what was there before, above all imported modules, is left out of it."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _seeded_random() -> None:
+    """Give each test the same jitter of retries in every run, whichever tests have run before it."""
+    random.seed(0)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -8,10 +8,11 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
 SECONDS = 60.0  # of a machine that is busy with other things
+CHILD_SECONDS = 300.0  # only guards against a hang; on an overloaded machine, even a child's imports can take a minute
 
 
 @asynccontextmanager
-async def within(process: asyncio.subprocess.Process, seconds: float = SECONDS) -> AsyncIterator[None]:
+async def within(process: asyncio.subprocess.Process, seconds: float = CHILD_SECONDS) -> AsyncIterator[None]:
     """Talk to a child for so long at most. It does not outlive the block."""
     try:
         async with asyncio.timeout(seconds):
@@ -22,7 +23,7 @@ async def within(process: asyncio.subprocess.Process, seconds: float = SECONDS) 
             await process.wait()
 
 
-async def finished(process: asyncio.subprocess.Process, seconds: float = SECONDS) -> tuple[bytes, bytes]:
+async def finished(process: asyncio.subprocess.Process, seconds: float = CHILD_SECONDS) -> tuple[bytes, bytes]:
     """What a child has written until its end; empty where there is no pipe. One that does not end is killed, and fails."""
     async with within(process, seconds):
         return await process.communicate()

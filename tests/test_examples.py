@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.processes import CHILD_SECONDS
+
 PROGRAM = """
 import sys
 import tests.conftest
@@ -38,7 +40,7 @@ def examples(program: Path, *arguments: str) -> str:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=CHILD_SECONDS,
         check=True,
     ).stdout
 

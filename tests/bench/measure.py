@@ -43,7 +43,7 @@ def instructions() -> int:
 
 def _tell_callgrind(*command: str) -> str:
     told = ["vgdb", f"--pid={os.getpid()}", *command]
-    return subprocess.run(told, capture_output=True, text=True, check=True, timeout=60).stdout
+    return subprocess.run(told, capture_output=True, text=True, check=True, timeout=300).stdout
 
 
 class Loop(asyncio.SelectorEventLoop):

@@ -14,7 +14,7 @@ import pytest
 
 from informer import blocking
 from informer.resources import PODS
-from tests.processes import SECONDS, interruptible
+from tests.processes import CHILD_SECONDS, SECONDS, interruptible
 
 
 def pod(name, **spec):
@@ -67,7 +67,7 @@ def program(source, *arguments):
     command = [sys.executable, "-u", *warnings, "-c", textwrap.dedent(source), *map(str, arguments)]
     with interruptible():
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    watchdog = threading.Timer(2 * SECONDS, process.kill)
+    watchdog = threading.Timer(CHILD_SECONDS, process.kill)
     watchdog.start()
     with process:
         try:

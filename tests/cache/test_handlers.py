@@ -17,6 +17,7 @@ import pytest
 
 from informer import InformerError, InformerOptions, KubeObject, Resource, SharedInformer, SyncError
 from informer.testing import FakeListerWatcher, VirtualTimeLoop, run
+from tests.processes import CHILD_SECONDS
 from tests.support import WIDGETS, Replay, degraded, names, short, source
 
 HOUR = 3600.0
@@ -787,7 +788,9 @@ async def main():
 
 asyncio.run(main())
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=30)
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=CHILD_SECONDS
+    )
     assert done.stdout == "ended\n"
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests import controlplane
+from tests.processes import CHILD_SECONDS
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
 
@@ -78,7 +79,11 @@ with controlplane.scratch_directory() as directory:
 """
     # It returns when the last one who has the pipe is gone: the one who cleans up.
     done = subprocess.run(
-        [sys.executable, "-c", program], cwd=Path(__file__).parents[2], capture_output=True, timeout=60, check=False
+        [sys.executable, "-c", program],
+        cwd=Path(__file__).parents[2],
+        capture_output=True,
+        timeout=CHILD_SECONDS,
+        check=False,
     )
     directory = Path(os.fsdecode(done.stdout.strip()))
     runs = controlplane._runs(directory.parent, directory.name)

@@ -23,6 +23,7 @@ from informer.core.problems import Problem
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from tests import patches
+from tests.processes import CHILD_SECONDS
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 NOW = datetime(2026, 11, 29, tzinfo=UTC)
@@ -288,7 +289,12 @@ class Shell:
         out.unlink(missing_ok=True)
         environment = {"PATH": f"{self.folder}:/usr/bin:/bin", "OUT": str(out)}
         done = subprocess.run(
-            [self.program, "-c", text], env=environment, capture_output=True, check=False, cwd=self.folder, timeout=60
+            [self.program, "-c", text],
+            env=environment,
+            capture_output=True,
+            check=False,
+            cwd=self.folder,
+            timeout=CHILD_SECONDS,
         )
         called = out.read_bytes().decode().split("\0")[:-1] if out.exists() else None
         assert {path.name for path in self.folder.iterdir()} <= {"argv", "kubectl"}

@@ -18,7 +18,7 @@ from informer import Resource
 from informer.controller import Manager
 from informer.testing import FakeApiServer
 from tests.docs.pages import DOCS, ROOT, blocks
-from tests.processes import finished
+from tests.processes import CHILD_SECONDS, finished
 
 EXAMPLE = DOCS / "examples" / "tutorial.py"
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
@@ -145,7 +145,7 @@ async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
     async def until(process: asyncio.subprocess.Process, pattern: str) -> str:
         assert process.stdout is not None
         seen = ""
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(CHILD_SECONDS):
             while not re.search(pattern, seen):
                 line = await process.stdout.readline()
                 assert line, seen

@@ -11,8 +11,10 @@ import eviction
 
 
 @pytest.mark.parametrize("name", ["throttle", "requeue", "pass_results", "deadline", "refusal"])
-def test_module_doctests_pass(name: str) -> None:
+def test_module_doctests_pass(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """When the example in a module's docstring is run, it should do what it shows."""
+    # The example prints a delay, which a pause of the process would shorten on the default clock.
+    monkeypatch.setitem(eviction.PassResults.__init__.__kwdefaults__, "clock", lambda: 0.0)
     result = doctest.testmod(importlib.import_module(f"eviction.decide.{name}"))
     assert result.attempted >= 3
     assert result.failed == 0

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import math
+import time
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -47,10 +50,14 @@ def test_requeue_that_is_due_first_wins(reports: list[tuple[float, float]], rest
     assert results.requeue.delay == pytest.approx(max(0.0, min(moments) - clock.now), abs=1e-6)
 
 
-def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay() -> None:
+def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     """When a reconcile requests a requeue after 30 s and ends microseconds later on the real clock, the resulting delay
     should be exactly 30 s, not 29.9999 s.
     """
+    defaults, ticking = PassResults.__init__.__kwdefaults__, itertools.count(1000.0, 50e-6).__next__
+    assert defaults["clock"] is time.monotonic
+    monkeypatch.setitem(defaults, "clock", ticking)
+    monkeypatch.setattr("eviction.decide.pass_results.time", SimpleNamespace(monotonic=ticking))
     results = PassResults()
     results.add("b", Requeue.after(30))
     results.add("a", Requeue.after(30))

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from eviction import PassResults, Requeue, soonest
+from tests.processes import CHILD_SECONDS
 
 from .evicting import Clock
 
@@ -185,7 +186,7 @@ def test_requeues_and_messages_do_not_depend_on_the_hash_seed() -> None:
             capture_output=True,
             text=True,
             check=True,
-            timeout=60,
+            timeout=CHILD_SECONDS,
         ).stdout
         for seed in ("0", "1", "42")
     }

@@ -148,6 +148,7 @@ class Hammer:
     """Eight threads on one throttle, and what they must never see."""
 
     throttle: EvictionThrottle = field(factory=lambda: EvictionThrottle(SHORT))
+    clock: Callable[[], float] = time.monotonic
     holders: dict[str, str | None] = field(factory=dict)
     armed_at: dict[str, float] = field(factory=dict)
     permits: int = 0
@@ -157,7 +158,7 @@ class Hammer:
     def attempt(self, rng: random.Random, key: str, *, steady: bool) -> None:
         """One attempt. A steady key is never pruned, forgotten, released or cleared, so its interval can be measured."""
         me = threading.current_thread().name
-        asked = time.monotonic()
+        asked = self.clock()
         answer = self.throttle.acquire(key)
         if not answer:
             if not 0 < answer.retry_in <= SHORT:
@@ -168,12 +169,12 @@ class Hammer:
             self.faults.append(f"{key}: {me} got it while {self.holders[key]} held it")
         self.holders[key] = me
         # `asked` is from before the permit, so it can only be too early: no false alarm from a slow thread.
-        if steady and time.monotonic() - self.armed_at.get(key, asked - 1) < SHORT:
+        if steady and self.clock() - self.armed_at.get(key, asked - 1) < SHORT:
             self.faults.append(f"{key}: taken {asked - self.armed_at[key]} s after a refusal")
         if rng.random() < 0.3:
             time.sleep(0)
         self.holders[key] = None
-        self.armed_at[key] = time.monotonic()
+        self.armed_at[key] = self.clock()
         with answer as permit:
             if steady or rng.random() < 0.5:
                 permit.refused(BLOCKED)
@@ -230,7 +231,8 @@ def test_stress_test_detects_a_broken_throttle() -> None:
             self.forget(key)
             return super().acquire(key)
 
-    hammer = Hammer(throttle=Leaky(SHORT))
+    clock = Clock()
+    hammer = Hammer(throttle=Leaky(SHORT, clock=clock), clock=clock)
     rng = random.Random(0)
     for _ in range(3):
         hammer.attempt(rng, "steady", steady=True)

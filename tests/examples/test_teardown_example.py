@@ -15,6 +15,7 @@ from informer.testing import FakeApiServer, now
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.docs.scenes import Change, Example
 from tests.examples.test_examples import EXAMPLES, NODEPOOLS, example, running
+from tests.processes import CHILD_SECONDS
 
 
 def add_pool(server: FakeApiServer, name: str, timeout: str = "1h", *, terminating: bool = True) -> None:
@@ -113,7 +114,7 @@ async def test_pass_without_a_requeue_causes_no_hot_loop() -> None:
 @pytest.mark.real_time
 async def test_script_drains_until_ctrl_c(tmp_path, monkeypatch) -> None:
     """When the example runs as a script, it should skip a known-bad pool, log an eviction, and exit quietly on Ctrl-C."""
-    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, asyncio.timeout(120):
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, asyncio.timeout(CHILD_SECONDS):
         evictions = FakeEvictions(server)
         for name in ("excluded", "free"):
             add_pool(server, name, "0s")

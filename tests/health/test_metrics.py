@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from informer import ApiError, InformerOptions, KubeObject, Lister, SharedInformer
 from informer.core._aio import BackgroundTasks
 from informer.health.metrics import Recorder, observe
+from tests.processes import CHILD_SECONDS
 from tests.support import degraded, source
 
 WIDGETS = "widgets.v1.example.test"
@@ -285,4 +286,4 @@ def test_recording_metrics_without_a_registry_is_a_no_op():
 def test_importing_informer_does_not_import_prometheus_client():
     """When only `informer` is imported, prometheus_client should not be."""
     code = "import informer, sys; sys.exit('prometheus_client' in sys.modules)"
-    assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0
+    assert subprocess.run([sys.executable, "-c", code], check=False, timeout=CHILD_SECONDS).returncode == 0

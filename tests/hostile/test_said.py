@@ -28,6 +28,7 @@ from informer import (
 from informer.testing.virtual import run
 from tests import patches
 from tests.logs import keeping
+from tests.processes import CHILD_SECONDS
 from tests.support import WIDGETS
 
 from .bytes import NASTY, NASTY_TEXT, POISON, Client, Response, item, page
@@ -124,7 +125,7 @@ class Shell:
             cwd=self.work,
             env={"PATH": str(self.bin), "HOME": "/nowhere", "VALUE": "0"} | {f"VALUE{n}": "0" for n in range(1, 200)},
             capture_output=True,
-            timeout=20,
+            timeout=CHILD_SECONDS,
             check=False,
         )
         assert (done.returncode, done.stdout, done.stderr) == (0, b"", b""), (text, done)

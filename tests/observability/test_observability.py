@@ -24,6 +24,7 @@ from informer.cache.backoff import RetryDelays
 from informer.controller._metrics import ControllerMetrics, count_leader, write_counter
 from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
+from tests.processes import CHILD_SECONDS
 from tests.support import WIDGETS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -209,7 +210,13 @@ def promtool(directory: Path, *command: str) -> None:
     (directory / ALERTS.name).write_text(ALERTS.read_text())
     environment = {**os.environ, "GOGC": "off"}  # it lives for a moment
     done = subprocess.run(
-        [found, *command], cwd=directory, env=environment, capture_output=True, text=True, check=False, timeout=60
+        [found, *command],
+        cwd=directory,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=CHILD_SECONDS,
     )
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -25,6 +25,7 @@ from informer import (
     WatchOptions,
 )
 from informer.client.http.api_client import send
+from tests.processes import CHILD_SECONDS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.servers import OwnServer, own_server
 from tests.real.watching import Counting, followed
@@ -125,7 +126,9 @@ def rotate(directory: Path, token: str) -> None:
         "openssl req -new -key server.key -subj /CN=kube-apiserver -out server.csr",
         "openssl x509 -req -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 30 -extfile names -out server.crt",
     ):
-        subprocess.run(command.split(), cwd=pki, check=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=60)
+        subprocess.run(
+            command.split(), cwd=pki, check=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=CHILD_SECONDS
+        )
 
 
 def admin_token(directory: Path) -> str:

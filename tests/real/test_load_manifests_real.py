@@ -15,6 +15,7 @@ import pytest
 from informer import load_manifests
 from informer.codec import kube_yaml
 from tests.codec.test_load_manifests import FILES, INVALID, YAML, canonical
+from tests.processes import CHILD_SECONDS
 from tests.real.clusters import shared_files
 
 pytestmark = pytest.mark.real
@@ -31,7 +32,7 @@ def kubectl(directory: Path, files: Iterable[bytes]) -> subprocess.CompletedProc
     for number, content in enumerate(files):
         (directory / f"{number:04}.yaml").write_bytes(content)
     command = ["kubectl", "label", "--local", "-f", str(directory), "-o", "json", "judge=kubectl"]
-    return subprocess.run(command, capture_output=True, check=False, timeout=120)
+    return subprocess.run(command, capture_output=True, check=False, timeout=CHILD_SECONDS)
 
 
 def assert_same_objects(directory: Path, files: list[bytes]) -> None:

@@ -12,6 +12,7 @@ import pytest
 
 from informer.codec import kube_yaml
 from tests.codec.test_kube_yaml import READ, REFUSED
+from tests.processes import CHILD_SECONDS
 
 pytestmark = pytest.mark.real
 
@@ -27,7 +28,7 @@ def file(tmp_path: Path, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch)
 def by_kubectl(file: Path, data: bytes) -> Any:
     file.write_bytes(data)
     command = ["kubectl", "label", "--local", "-f", str(file), "-o", "json", "a=b"]
-    return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=120).stdout)["spec"]
+    return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=CHILD_SECONDS).stdout)["spec"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])

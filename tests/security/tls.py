@@ -16,6 +16,8 @@ from typing import Any
 import pytest
 from attrs import Factory, define, frozen
 
+from tests.processes import CHILD_SECONDS
+
 # `openssl ca`, since `openssl x509` knows whole days only.
 _CONFIG = """
 [ca]
@@ -109,7 +111,7 @@ def _run(command: str, directory: Path) -> None:
         stdin=subprocess.DEVNULL,
         text=True,
         check=False,
-        timeout=60,
+        timeout=CHILD_SECONDS,
     )
     assert done.returncode == 0, f"{command}: {done.stderr}"
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import informer.testing
+from tests.processes import CHILD_SECONDS
 
 
 @pytest.mark.long
@@ -27,7 +28,7 @@ def test_import_loads_no_unneeded_module(statement: str, absent: list[str]):
     code = f"{statement}; import sys; print([name for name in {absent!r} if name in sys.modules])"
     root = Path(informer.testing.__file__).parents[2]
     done = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True, cwd=root, timeout=60
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True, cwd=root, timeout=CHILD_SECONDS
     )
     assert done.stdout.strip() == "[]"
 

@@ -1,10 +1,12 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import selectors
 import threading
 import time
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -217,7 +219,7 @@ def test_deadlock_is_seen_with_an_idle_server():
         runner.run(main())
 
 
-def test_hung_executor_job_raises_deadlock_error():
+def test_hung_executor_job_raises_deadlock_error(monkeypatch):
     """When an `asyncio.to_thread` call never returns, the event loop for tests, `VirtualTimeLoop`, should raise
     DeadlockError after a time limit instead of hanging the test forever.
     """
@@ -226,8 +228,11 @@ def test_hung_executor_job_raises_deadlock_error():
     async def main() -> None:
         await asyncio.to_thread(release.wait)
 
-    with asyncio.Runner(loop_factory=lambda: VirtualTimeLoop(job_limit=0.05)) as runner:
-        with pytest.raises(DeadlockError, match="wait_for_threads"):
+    # The limit also applies while the runner joins the thread, so it is long, and the clock skips most of it.
+    readings = itertools.count(0, 299.95)
+    with asyncio.Runner(loop_factory=lambda: VirtualTimeLoop(job_limit=300)) as runner:
+        with monkeypatch.context() as patch, pytest.raises(DeadlockError, match="after 300 real .*wait_for_threads"):
+            patch.setattr("informer.testing.virtual.time", SimpleNamespace(monotonic=readings.__next__))
             runner.run(main())
         release.set()
 

@@ -20,6 +20,7 @@ from informer.testing import FakeApiServer
 from tests.client.connection.test_login import authority, path, server, status  # noqa: F401 - fixtures
 from tests.clients import SENDERS, official_client
 from tests.kubeconfigs import NOWHERE, write
+from tests.processes import CHILD_SECONDS
 from tests.security.tls import tls_front
 from tests.support import PODS
 
@@ -173,6 +174,8 @@ def test_connecting_does_not_import_kubernetes_asyncio(path, authority, place):
     elif place == "kubeconfig":
         variables = {"KUBECONFIG": str(write(path))}
     command = [sys.executable, "-c", IMPORTS, path.parent, place]
-    done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=True, timeout=120)
+    done = subprocess.run(
+        command, env=os.environ | variables, capture_output=True, text=True, check=True, timeout=CHILD_SECONDS
+    )
     assert done.stdout.split() == ["2"]
     assert ("no token at" if place == "pod without a token" else NOWHERE) in done.stderr
