@@ -91,3 +91,12 @@ async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell)
         shell.server.patch(NODEPOOLS, "pool-a", {"spec": {"nodeDrainTimeout": value}}, namespace="clusters")
         found, output = await shell.command(command)
         assert (found, says in output) == (code, True)
+
+
+def test_only_a_damaged_stored_value_leads_to_deletion():
+    """When the runbook advises on an object that the server cannot read, no error message should lead to its deletion,
+    and neither should complete JSON or an encrypted value.
+    """
+    assert not [row for row in ROWS["An object that the server cannot read"] if "delet" in row[2].lower()]
+    values = [row[0] for row in ROWS["Inspecting the stored value"] if "#deleting-a-damaged-object" in row[2]]
+    assert [value.startswith("JSON that is cut off") for value in values] == [True]
