@@ -7,6 +7,10 @@ nodes, except those that someone else had already cordoned. A node with an unman
 or an `emptyDir` volume is not drained, and the log says why. Each node's timeout starts
 just before the first attempt to evict its pods.
 
+A second Maintenance that selects the node does not restart its timeout. To try again
+after a timeout, raise the first one's `drainTimeout`, or delete it and wait until the
+node's annotations are removed before you create the second.
+
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.
 

@@ -92,8 +92,8 @@ class LeaderElector:
     `lead` waits for the Lease, renews it while its block runs, and releases it afterwards. If the leader cannot
     renew the Lease for `renew_deadline` seconds, its block is cancelled. A standby takes over once it has seen no
     renewal for `lease_duration` seconds. If the cancelled block is still running halfway between those two times,
-    the process is terminated, so that it cannot act as a second leader. Only elapsed time is measured, so clock skew
-    between machines does not matter.
+    the process is terminated, so that it cannot act as a second leader. A call that holds the GIL delays that until it
+    returns. Only elapsed time is measured, so clock skew between machines does not matter.
 
     Do not delete a Lease that is held. As in client-go, a standby may then create a new Lease at once, and there are two
     leaders for a few seconds, until the old leader next tries to renew.
