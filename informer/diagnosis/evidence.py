@@ -19,7 +19,7 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from enum import Enum, auto
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import INT_OR_STRING, Schema, types_of
@@ -75,43 +75,32 @@ class Evidence:
         clues, schema = self.suspects.clues, schema_of(self.suspects.schema, place.steps)
         if clues.fault == "required":
             option = _option("required", place.steps)
-            return Finding(self._of_missing(place), place.steps, [option] if option else [], None, types_of(schema))
-        case = self._case(place, examples, values)
-        verdict = self._verdict(case, examples)
-        quotes_a_string = clues.of_text and clues.exact_value
-        if verdict is Verdict.GOOD and not quotes_a_string:
-            return Finding(verdict, place.steps, [], None, ())
-        fields = self._struct_fields(case, examples)
-        if fields and quotes_a_string:  # The strings in the struct's other fields must not make this one look normal.
-            verdict = max(verdict, min(self._verdict(field, examples) for field in fields))
-        options = [self._option(one.place.steps, schema, one.peers) for one in fields or [case]]
-        finding_again = [option for option in options if option and all(map(option.check.judge, values))]
-        types = ("string",) if clues.of_text else types_of(schema)
-        return Finding(verdict, place.steps, finding_again, self.suspects.check, types)
-
-    def _case(self, place: SuspectField, examples: Sequence[bytes], values: Collection[bytes]) -> _Case:
-        clues, schema = self.suspects.clues, schema_of(self.suspects.schema, place.steps)
+            return Finding(self._of_missing(place), place.steps, option, None, types_of(schema))
         peers = Peers.at(place.steps, self.suspects, self.sample, examples[0] if examples else b"{}")
-        return _Case(clues, self.resource.kind, place, schema, peers, values, self._is_quoted(examples, values))
-
-    def _verdict(self, case: _Case, examples: Sequence[bytes]) -> Verdict:
+        case = _Case(clues, self.resource.kind, place, schema, peers, values, self._is_quoted(examples, values))
         verdict = case.verdict()
+        is_checkable = True
+        if examples and case.spans_a_struct():
+            # A check of the whole struct would reject the strings in its other fields, or allow them as special words.
+            place = SuspectField(self.suspects.shared_path(place.steps, examples), Trail.NONE, place.stance)
+            peers = Peers.at(place.steps, self.suspects, self.sample, examples[0])
+            verdict = evolve(case, place=place, peers=peers).revised(verdict)
+            is_checkable = not self._mixes_fields(place.steps, examples[0], peers)
         if verdict is Verdict.BAD and not case.quoted and self._skips_a_struct(case.place, examples):
-            return Verdict.FIELD_IN_DOUBT
+            verdict = Verdict.FIELD_IN_DOUBT
         if verdict is Verdict.BAD and not self._is_this_kind(case):
-            return Verdict.KIND_IN_DOUBT
-        return verdict
+            verdict = Verdict.KIND_IN_DOUBT
+        option = self._option(place.steps, schema, peers) if is_checkable and verdict is not Verdict.GOOD else None
+        finds_again = option is not None and all(option.check.judge(value) for value in values)
+        types = ("string",) if clues.of_text else types_of(schema)
+        return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types)
 
-    def _struct_fields(self, case: _Case, examples: Sequence[bytes]) -> list[_Case]:
-        """Return a case for each field with a suspect value if the trailing `[*]` may span a struct, and else none.
-
-        A check of a whole struct would reject the valid values of its other fields, or allow them as special words.
-        """
-        named = self.suspects.named_fields(case.place.steps, examples)
-        if not any(map(case.may_span_a_struct, named)):
-            return []
-        places = [SuspectField(steps, Trail.NONE, case.place.stance) for steps in named]
-        return [self._case(place, examples, case.values) for place in places]
+    def _mixes_fields(self, steps: Steps, example: bytes, peers: Peers) -> bool:
+        """Return whether a final `[*]` still covers other strings, as it does if two fields of a struct are invalid."""
+        if steps[-1] is not None or schema_of(self.suspects.schema, steps):
+            return False
+        has_names = any(isinstance(found.path[-1], str) for found in values_at(example, steps))
+        return has_names and bool(peers.other or peers.words)
 
     def _is_this_kind(self, case: _Case) -> bool:
         """Return whether the error can be attributed to this resource.
@@ -267,6 +256,28 @@ class _Case:
         specific = place.trail is not Trail.NONE or clues.value is not None
         return Verdict.FIELD_IN_DOUBT if points > 0 or (specific and not usual) else Verdict.GOOD
 
+    def spans_a_struct(self) -> bool:
+        """Return whether a final `[*]` seems to stand for the fields of a struct, and not for the keys of a map.
+
+        Go's error omits both if the struct has a custom decoder. Only errors about a string's format are considered.
+        """
+        if not (self.clues.of_text and self.clues.trail) or self.place.steps[-1] is not None:
+            return False
+        if self.place.trail is Trail.EXACT:  # The schema or the error shows that it is a map or a list.
+            return False
+        if self.place.trail is Trail.NONE:  # The error omits several names.
+            return True
+        # All values of a map have one format, so other strings would be the exception there.
+        return self.peers.other >= max(2, self.peers.right)
+
+    def revised(self, verdict: Verdict) -> Verdict:
+        """Return the verdict on this field, given that on its whole struct, whose other strings can hide a fault."""
+        if not self.clues.exact_value or self.verdict() is Verdict.GOOD:
+            return verdict
+        if self.verdict() is Verdict.BAD and self.peers_agree():
+            return Verdict.BAD
+        return Verdict.FIELD_IN_DOUBT if verdict is Verdict.GOOD else verdict
+
     def _has_innocent_reading(self) -> bool:
         """Return whether a valid value could show the same signs, in which case no number of points is conclusive."""
         clues, steps = self.clues, self.place.steps
@@ -301,20 +312,6 @@ class _Case:
         if len(names) == 2 and names[0] in {"spec", "status"}:
             return clues.struct == f"{self.kind}{names[0].title()}"
         return len(names) > 1 and conventions.is_type_of(clues.struct, names[-2])
-
-    def may_span_a_struct(self, named: Steps) -> bool:
-        """Return whether the names that `named` has in place of `[*]` look like struct fields and not like map keys.
-
-        Go's error omits both, because its path ends at the first type that has a custom decoder.
-        """
-        names = self.place.steps.count(None) - named.count(None)
-        if not names:
-            return False
-        if names > 1 or conventions.is_any_field(self.place.steps):
-            return True
-        # All values of a map have one format, so other strings would be the exception there.
-        has_other_strings = bool(self.peers.words) or self.peers.other >= max(1, self.peers.right)
-        return self.clues.of_text and has_other_strings
 
     def may_be_either(self) -> bool:
         """Return whether the error confuses a string and a number in a field that often accepts both, like `port`."""

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from enum import IntEnum, auto
-from operator import eq
+from enum import Enum, auto
 
 from attrs import evolve, frozen
 
@@ -14,8 +12,8 @@ from informer.codec.fields import Found, Steps
 from informer.core.problems import JsonType, Problem
 
 
-class Verdict(IntEnum):
-    """The verdict on a suspect field, in order of suspicion. Both `*_IN_DOUBT` verdicts are reported as "possible"."""
+class Verdict(Enum):
+    """The verdict on a suspect field. Both `*_IN_DOUBT` verdicts are reported as "possible"."""
 
     GOOD = auto()
     FIELD_IN_DOUBT = auto()
@@ -35,23 +33,21 @@ class Finding:
 
     Attributes:
         steps: The field path.
-        options: The `--check` options that find the same fault, if any. Several are for different fields of a struct.
+        option: The `--check` that finds the same fault, if there is one.
         wanted: The check that corresponds to the error, if one is known.
         types: The JSON types of a valid value, used if the check does not specify them.
     """
 
     verdict: Verdict
     steps: Steps
-    options: Sequence[CheckOption]
+    option: CheckOption | None
     wanted: FieldCheck | None
     types: tuple[JsonType, ...]
 
     def problem(self, found: Found) -> Problem:
         """Return the problem for one value of this field."""
         value = found.raw.decode("utf-8", "backslashreplace")
-        # The options differ in the words that they allow, so take the one whose path is closest to this value's.
-        option = max(self.options, key=lambda one: sum(map(eq, one.check.steps, found.path)), default=None)
-        check = option.check if option else None
+        check = self.option.check if self.option else None
         reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"
         problem = Problem(found.path, value, reason, expected_types=self.types)
         if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:
@@ -66,6 +62,6 @@ class Finding:
             )
         if self.verdict in DOUBTS:
             return evolve(problem, no_command=DOUBTS[self.verdict])
-        if option and option.kind == "absent":
+        if self.option and self.option.kind == "absent":
             return evolve(problem, no_command=UNKNOWN_FIELD)
         return problem

@@ -243,8 +243,7 @@ async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey],
 
     bad = {entry.key: entry for entry in [*whole.bad, *await having({Verdict.BAD})]}
     findings = [finding for survey in surveys for finding in survey.findings.values()]
-    certain = [finding for finding in findings if finding.verdict is Verdict.BAD]
-    options = {tuple(option.arguments): option for finding in certain for option in finding.options}
+    options = {tuple(one.option.arguments): one.option for one in findings if one.verdict is Verdict.BAD and one.option}
     return Diagnosis(
         source.resource,
         ScanReport(whole.checked, tuple(bad.values()), whole.unidentifiable),

@@ -23,17 +23,15 @@ def literals(**primitives):
     return {"literals": {name: {"scalar": {"primitive": value}} for name, value in primitives.items()}}
 
 
-# For each layout, a function that builds `inputs` from a time and a string, and the fields that hold the time.
+# For each layout, a function that builds `inputs` from a time and a string, and the field that holds the time.
 LAYOUTS = {
     "nested structs": (
         lambda time, text: literals(since={"datetime": time}, bucket={"stringValue": text}),
-        ["literals.since.scalar.primitive.datetime"],
+        "literals.since.scalar.primitive.datetime",
     ),
-    "the same last name": (lambda time, text: {"since": {"value": time}, "bucket": {"value": text}}, ["since.value"]),
-    "lists": (lambda time, text: {"run": {"times": [time], "buckets": [text]}}, ["run.times[*]"]),
-    "a string beside a struct": (lambda time, text: {"run": {"since": time}, "bucket": text}, ["run.since"]),
-    "one struct": (lambda time, text: {"since": time, "bucket": text}, ["since"]),
-    "two times": (lambda time, text: {"run": {"from": time, "to": time, "bucket": text}}, ["run.from", "run.to"]),
+    "the same last name": (lambda time, text: {"since": {"value": time}, "bucket": {"value": text}}, "since.value"),
+    "lists": (lambda time, text: {"run": {"times": [time], "buckets": [text]}}, "run.times[*]"),
+    "a string beside a struct": (lambda time, text: {"run": {"since": time}, "bucket": text}, "run.since"),
 }
 
 
@@ -56,21 +54,20 @@ async def test_suggested_check_spares_the_other_fields_of_a_struct(server, cli, 
     """When a struct holds an invalid timestamp and unrelated strings, the suggested check should report only the
     timestamp, and those strings should not be offered as valid timestamps.
     """
-    build, fields = LAYOUTS[layout]
+    build, field = LAYOUTS[layout]
     inputs = {f"good-{n}": build(VALID, text) for n in range(valid_objects)} | {"bad": build(INVALID, text)}
     printed, checks, reported = await run_suggested_check(server, cli, inputs)
-    assert checks == [f"timestamp:inputs.{field}" for field in fields]
-    assert reported == ["bad"] * len(fields)
+    assert checks == [f"timestamp:inputs.{field}"]
+    assert reported == ["bad"]
     assert "photos" not in printed
-    if valid_objects:
-        assert "kubectl patch" in printed
+    assert ("kubectl patch" in printed) == bool(valid_objects)  # without peers, the object is only a possible cause
 
 
 async def test_suggested_check_covers_a_whole_map(server, cli):
-    """When nearly all values of a map are timestamps, the suggested check should also find another invalid one."""
-    inputs = {"a": {"a": VALID}, "b": {"b": VALID}, "bad": {"c": INVALID}, "other": {"d": "15.9.2021"}}
+    """When a map holds timestamps and a special word, the suggested check should also find other invalid values."""
+    inputs = {"a": {"a": VALID}, "b": {"b": "Never"}, "bad": {"c": INVALID}, "other": {"d": "15.9.2021"}}
     _, checks, reported = await run_suggested_check(server, cli, inputs)
-    assert (checks, reported) == (["timestamp:inputs[*]"], ["bad", "other"])
+    assert (checks, reported) == (["timestamp:inputs[*]", "--allow=Never"], ["bad", "other"])
 
 
 async def test_values_under_other_keys_still_confirm_the_invalid_value(server, cli):
@@ -81,12 +78,25 @@ async def test_values_under_other_keys_still_confirm_the_invalid_value(server, c
     assert reported == ["bad"]
 
 
-async def test_special_word_is_allowed_only_in_its_own_field(server, cli):
-    """When two fields of a struct are invalid and one of them accepts `Never`, only that one should allow the word."""
-    times = {"a": (VALID, VALID), "b": (VALID, "Never"), "bad": (INVALID, INVALID)}
-    inputs = {name: {"run": {"from": start, "to": end}} for name, (start, end) in times.items()}
+async def test_suggested_check_spares_a_string_that_most_objects_have(server, cli):
+    """When the error omits only one name, but most objects have another string there, the check should name the field."""
+    times = {"a": VALID, "b": VALID, "bad": INVALID}
+    inputs = {name: {"since": time, "bucket": "s3://photos"} for name, time in times.items()}
     _, checks, reported = await run_suggested_check(server, cli, inputs)
-    assert checks == ["timestamp:inputs.run.from", "timestamp:inputs.run.to", "--allow=Never"]
-    assert reported == ["bad", "bad"]
-    (entry,) = (await cli("scan", "--error", ERROR, "-o", "json")).json["bad"]
-    assert ["Never" in problem["expected"] for problem in entry["problems"]] == [False, True]
+    assert (checks, reported) == (["timestamp:inputs.since"], ["bad"])
+
+
+async def test_one_check_covers_a_map_of_structs(server, cli):
+    """When many objects are invalid under different keys of a map, one suggested check should find them all."""
+    inputs = {f"bad-{n:02}": {f"key{n}": {"since": INVALID, "bucket": "photos"}} for n in range(30)}
+    _, checks, reported = await run_suggested_check(server, cli, inputs | {"good": {"key": {"since": VALID}}})
+    assert (checks, reported) == (["timestamp:inputs[*].since"], [*inputs])
+
+
+@pytest.mark.parametrize("text", ["photos", "s3://photos"])
+async def test_no_check_is_suggested_for_two_fields_beside_a_string(server, cli, text):
+    """When two fields of a struct are invalid, `scan` should name both, and suggest no check that covers a third."""
+    for name, time in {"good": VALID, "bad": INVALID}.items():
+        server.create(NODEPOOLS, pool(name) | {"inputs": {"run": {"from": time, "to": time, "bucket": text}}})
+    printed = (await cli("scan", "--error", ERROR)).out
+    assert [words in printed for words in ("run.from", "run.to", "--check", "photos")] == [True, True, False, False]
