@@ -8,8 +8,9 @@ or an `emptyDir` volume is not drained, and the log says why. Each node's timeou
 just before the first attempt to evict its pods.
 
 A second Maintenance that selects the node does not restart its timeout. To try again
-after a timeout, raise the first one's `drainTimeout`, or delete it and wait until the
-node's annotations are removed before you create the second.
+after a timeout, raise `drainTimeout` above the elapsed time in every Maintenance that
+selects the node. Alternatively, delete them all, and create a new one once the operator
+has removed its cordon and annotations.
 
 The state "drained" comes from a cache, and ignores volumes. To power off machines, use
 a `Drainer` instead, as nodepools.py does.

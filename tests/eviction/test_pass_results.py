@@ -51,8 +51,8 @@ def test_requeue_that_is_due_first_wins(reports: list[tuple[float, float]], rest
 
 
 def test_microseconds_on_the_real_clock_do_not_shorten_a_requeue_delay(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a reconcile requests a requeue after 30 s and ends microseconds later on the real clock, the resulting delay
-    should be exactly 30 s, not 29.9999 s.
+    """When a reconcile requests a requeue after 30 s and ends microseconds later on the default clock, the resulting
+    delay should be exactly 30 s, not 29.9999 s.
     """
     defaults, ticking = PassResults.__init__.__kwdefaults__, itertools.count(1000.0, 50e-6).__next__
     assert defaults["clock"] is time.monotonic
