@@ -79,21 +79,22 @@ class Evidence:
         peers = Peers.at(place.steps, self.suspects, self.sample, examples[0] if examples else b"{}")
         case = _Case(clues, self.resource.kind, place, schema, peers, values, self._is_quoted(examples, values))
         verdict = case.verdict()
-        is_checkable = True
-        if examples and case.spans_a_struct():
+        is_in_struct = bool(examples) and case.spans_a_struct()
+        if is_in_struct:
             # A check of the whole struct would reject the strings in its other fields, or allow them as special words.
             place = SuspectField(self.suspects.shared_path(place.steps, examples), Trail.NONE, place.stance)
             peers = Peers.at(place.steps, self.suspects, self.sample, examples[0])
             verdict = evolve(case, place=place, peers=peers).revised(verdict)
-            is_checkable = not self._mixes_fields(place.steps, examples[0], peers)
         if verdict is Verdict.BAD and not case.quoted and self._skips_a_struct(case.place, examples):
             verdict = Verdict.FIELD_IN_DOUBT
         if verdict is Verdict.BAD and not self._is_this_kind(case):
             verdict = Verdict.KIND_IN_DOUBT
-        option = self._option(place.steps, schema, peers) if is_checkable and verdict is not Verdict.GOOD else None
+        option = self._option(place.steps, schema, peers) if verdict is not Verdict.GOOD else None
+        if is_in_struct and self._mixes_fields(place.steps, examples[0], peers):
+            option = None
         finds_again = option is not None and all(option.check.judge(value) for value in values)
         types = ("string",) if clues.of_text else types_of(schema)
-        return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types)
+        return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types, is_in_struct)
 
     def _mixes_fields(self, steps: Steps, example: bytes, peers: Peers) -> bool:
         """Return whether a final `[*]` still covers other strings, as it does if two fields of a struct are invalid."""
@@ -265,6 +266,8 @@ class _Case:
             return False
         if self.place.trail is Trail.EXACT:  # The schema or the error shows that it is a map or a list.
             return False
+        if conventions.is_any_field(self.place.steps) and not self.clues.exact_value:
+            return False  # Almost any string in the object matches, so the report must keep saying that.
         if self.place.trail is Trail.NONE:  # The error omits several names.
             return True
         # All values of a map have one format, so other strings would be the exception there.
@@ -274,7 +277,7 @@ class _Case:
         """Return the verdict on this field, given that on its whole struct, whose other strings can hide a fault."""
         if not self.clues.exact_value or self.verdict() is Verdict.GOOD:
             return verdict
-        if self.verdict() is Verdict.BAD and self.peers_agree():
+        if self.verdict() is Verdict.BAD and self.peers.right and not self.peers.other:
             return Verdict.BAD
         return Verdict.FIELD_IN_DOUBT if verdict is Verdict.GOOD else verdict
 

@@ -36,6 +36,7 @@ class Finding:
         option: The `--check` that finds the same fault, if there is one.
         wanted: The check that corresponds to the error, if one is known.
         types: The JSON types of a valid value, used if the check does not specify them.
+        is_in_struct: Whether the error names only a struct around the field, so that no `option` may fit the path.
     """
 
     verdict: Verdict
@@ -43,11 +44,14 @@ class Finding:
     option: CheckOption | None
     wanted: FieldCheck | None
     types: tuple[JsonType, ...]
+    is_in_struct: bool = False
 
     def problem(self, found: Found) -> Problem:
         """Return the problem for one value of this field."""
         value = found.raw.decode("utf-8", "backslashreplace")
         check = self.option.check if self.option else None
+        if check is None and self.is_in_struct:
+            check = self.wanted if self.wanted and self.wanted.judge(found.raw) else None
         reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"
         problem = Problem(found.path, value, reason, expected_types=self.types)
         if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:

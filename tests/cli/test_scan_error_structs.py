@@ -100,3 +100,12 @@ async def test_no_check_is_suggested_for_two_fields_beside_a_string(server, cli,
         server.create(NODEPOOLS, pool(name) | {"inputs": {"run": {"from": time, "to": time, "bucket": text}}})
     printed = (await cli("scan", "--error", ERROR)).out
     assert [words in printed for words in ("run.from", "run.to", "--check", "photos")] == [True, True, False, False]
+    assert "not an RFC 3339 timestamp" in printed
+
+
+async def test_field_with_another_format_is_only_a_possible_cause(server, cli):
+    """When another object also has a string that is no timestamp in the field, `scan` should print no fix command."""
+    times = {"a": VALID, "b": VALID, "c": "15.9.2021", "d": INVALID}
+    inputs = {name: {"run": {"since": time, "bucket": "s3://photos"}} for name, time in times.items()}
+    printed, checks, _ = await run_suggested_check(server, cli, inputs)
+    assert ("kubectl patch" in printed, checks) == (False, ["timestamp:inputs.run.since"])
