@@ -84,7 +84,7 @@ class Evidence:
             # A check of the whole struct would reject the strings in its other fields, or allow them as special words.
             place = SuspectField(self.suspects.shared_path(place.steps, examples), Trail.NONE, place.stance)
             peers = Peers.at(place.steps, self.suspects, self.sample, examples[0])
-            verdict = evolve(case, place=place, peers=peers).revised(verdict)
+            verdict = evolve(case, place=place, peers=peers).verdict_in_struct(verdict)
         if verdict is Verdict.BAD and not case.quoted and self._skips_a_struct(case.place, examples):
             verdict = Verdict.FIELD_IN_DOUBT
         if verdict is Verdict.BAD and not self._is_this_kind(case):
@@ -273,13 +273,18 @@ class _Case:
         # All values of a map have one format, so other strings would be the exception there.
         return self.peers.other >= max(2, self.peers.right)
 
-    def revised(self, verdict: Verdict) -> Verdict:
-        """Return the verdict on this field, given that on its whole struct, whose other strings can hide a fault."""
-        if not self.clues.exact_value or self.verdict() is Verdict.GOOD:
-            return verdict
-        if self.verdict() is Verdict.BAD and self.peers.right and not self.peers.other:
+    def verdict_in_struct(self, struct_verdict: Verdict) -> Verdict:
+        """Return the verdict on one field of a struct, which is never milder than the verdict on the whole struct.
+
+        The struct's other strings can make an invalid value look normal. The field alone confirms that value only if
+        the error quotes it, and other objects show that the field has the expected format.
+        """
+        field_verdict = self.verdict()
+        if not self.clues.exact_value or field_verdict is Verdict.GOOD:
+            return struct_verdict
+        if field_verdict is Verdict.BAD and self.peers.right and not self.peers.other:
             return Verdict.BAD
-        return Verdict.FIELD_IN_DOUBT if verdict is Verdict.GOOD else verdict
+        return Verdict.FIELD_IN_DOUBT if struct_verdict is Verdict.GOOD else struct_verdict
 
     def _has_innocent_reading(self) -> bool:
         """Return whether a valid value could show the same signs, in which case no number of points is conclusive."""

@@ -36,7 +36,7 @@ class Finding:
         option: The `--check` that finds the same fault, if there is one.
         wanted: The check that corresponds to the error, if one is known.
         types: The JSON types of a valid value, used if the check does not specify them.
-        is_in_struct: Whether the error names only a struct around the field, so that no `option` may fit the path.
+        is_in_struct: Whether the error names only a struct around the field. `wanted` then replaces a missing `option`.
     """
 
     verdict: Verdict

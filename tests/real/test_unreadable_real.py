@@ -217,8 +217,7 @@ async def test_scan_locates_damaged_json_without_quoting_it(gated_server, capsys
             await cluster.create(STORED, {"metadata": {"name": name, "namespace": "default"}, "spec": {"a": "hunter2"}})
         assert runbook_verdict(await output_of_scan(CONVERTED)) == "Intact"
 
-        key = coded(f"/registry/{STORED.group}/widgets/default/b".encode())
-        intact = base64.b64decode(gated_server.api.etcd("range", {"key": key})["kvs"][0]["value"])
+        key, intact = stored_value(gated_server, "b")
         for reason, damage in DAMAGES.items():
             gated_server.api.etcd("put", {"key": key, "value": coded(damage(intact))})
             printed = await output_of_scan(STORED)
