@@ -3,7 +3,7 @@
 Once per model, when the informer is created:
 
 1. `classes` lists the attributes of each class in the same form for attrs, dataclasses, msgspec, TypedDict and the
-   classes of the Kubernetes clients.
+   classes of the Kubernetes clients. `quantity_fields` lists the clients' strings that may be stored as numbers.
 2. `hints` turns the type hint of each attribute into a *shape*, an object that reads and validates one JSON value.
    The shapes are in `shapes`, `unions`, `class_shape` and `converters`. `leaves` declares the types that are parsed
    from strings, such as `Duration`. A pydantic class is a single shape, because pydantic reads everything inside it
