@@ -306,6 +306,28 @@ async def test_error_without_an_exact_field_yields_only_a_possible_cause(server:
     assert ("--check" in printed, "The error names only spec" in printed) == (False, True)
 
 
+@pytest.mark.parametrize(("key", "is_map_key"), [("Worker", True), ("worker", False)])
+async def test_capitalized_property_counts_as_a_map_key(server, cli, key, is_map_key):
+    """When Go's path omits a property that the CRD declares, `scan` should look below that property only if it is
+    capitalized, as the keys of a Go map often are.
+    """
+    server.create(CRDS, nodepools_crd(replicaSpecs={"type": "object", "properties": {"Launcher": ANY, key: ANY}}))
+    for name, value in {"good": "true", "bad": True}.items():
+        create(server, name, {"replicaSpecs": {key: {"env": [{"value": "a"}, {"value": value}]}}})
+    found = await cli("scan", "--error", go("bool", "spec.replicaSpecs.env.value", "string"), "-o", "json")
+    expected = ["bad spec.replicaSpecs.Worker.env[1].value"] if is_map_key else []
+    assert (fields(found.json["bad"]), found.json["possible"]) == (expected, [])
+
+
+async def test_capitalized_property_below_the_errors_path_keeps_its_schema(server, cli):
+    """When an error's path ends above two capitalized properties, the CRD should still rule out the one it allows."""
+    properties = {"Keep": TEXT | {"pattern": "^[0-9]+w$"}, "Wait": TEXT | {"pattern": "^[0-9]+s$"}}
+    server.create(CRDS, nodepools_crd(times={"type": "object", "properties": properties}))
+    create(server, "bad", {"times": {"Keep": "1w", "Wait": "1w"}})
+    found = await cli("scan", "--error", f"{LIST}{ITER}Times: unmarshalerDecoder: {WEEK}", "-o", "json")
+    assert fields(found.json["bad"]) == ["bad spec.times.Wait"]
+
+
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
     """When the CLI is asked to diagnose a controller's decode error about a NodePool, and two API groups define that
     kind, it should use the CRD's field types to tell which group is meant.

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import shlex
+from functools import reduce
 
 import pytest
 
 from tests.cli.conftest import NODEPOOLS, pool
+from tests.cli.test_scan_error import fields
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
 
@@ -109,3 +111,52 @@ async def test_field_with_another_format_is_only_a_possible_cause(server, cli):
     inputs = {name: {"run": {"since": time, "bucket": "s3://photos"}} for name, time in times.items()}
     printed, checks, _ = await run_suggested_check(server, cli, inputs)
     assert ("kubectl patch" in printed, checks) == (False, ["timestamp:inputs.run.since"])
+
+
+# ---------------------------------------------------------------------- errors that name only `spec`
+
+DAY_IN_SPEC = (
+    "failed to list *v1beta1.NodePool: v1beta1.NodePoolList.Items: []v1beta1.NodePool: v1beta1.NodePool.Spec:"
+    ' unmarshalerDecoder: time: unknown unit "d" in duration "1d"'
+)
+TIMEOUT = "meshConfig.connectTimeout"
+
+
+async def scan_specs(server, cli, specs):
+    """Create objects from dotted paths below `spec`, and return the exit code, and the invalid and the possible fields."""
+    for name, values in specs.items():
+        spec = {}
+        for path, value in values.items():
+            *parents, last = path.split(".")
+            reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[last] = value
+        server.create(NODEPOOLS, pool(name) | {"spec": spec})
+    found = await cli("scan", "--error", DAY_IN_SPEC, "-o", "json")
+    assert not [entry for entry in found.json["possible"] if entry["commands"]]
+    return found.code, fields(found.json["bad"]), sorted(fields(found.json["possible"]))
+
+
+@pytest.mark.parametrize("others", [{}, {"hub": "docker.io/istio", "values.global.hub": "docker.io/istio"}])
+@pytest.mark.parametrize("retention", ["retention", "prometheus.retention", "values.prometheus.retention"])
+@pytest.mark.parametrize("holder", ["a", "c"])
+async def test_two_fields_below_spec_are_only_possible_causes(server, cli, holder, retention, others):
+    """When an error names only `spec`, and an invalid and a valid field both have the string that it quotes, `scan`
+    should list both as possible causes, even if they are in different objects.
+    """
+    specs = {"a": {TIMEOUT: "1d", **others}, "b": {retention: "6h", **others}}
+    specs.setdefault(holder, {**others})[retention] = "1d"
+    assert await scan_specs(server, cli, specs) == (0, [], [f"a spec.{TIMEOUT}", f"{holder} spec.{retention}"])
+
+
+async def test_other_objects_do_not_confirm_a_field_of_a_struct_below_spec(server, cli):
+    """When an error names only `spec`, and one of a struct's unrelated strings matches it, a duration in the same field
+    of another object should not confirm it, because the field may have a format of its own.
+    """
+    retention, hub = "values.prometheus.retention", {"values.global.hub": "docker.io/istio"}
+    specs = {"a": {retention: "1d", **hub}, "b": {retention: "6h", **hub}}
+    assert await scan_specs(server, cli, specs) == (0, [], [f"a spec.{retention}"])
+
+
+async def test_only_field_below_spec_with_the_quoted_string_is_confirmed(server, cli):
+    """When an error names only `spec`, which holds nothing but durations, the one field that matches should be invalid."""
+    specs = {"a": {TIMEOUT: "1d"}, "b": {TIMEOUT: "6h"}}
+    assert await scan_specs(server, cli, specs) == (1, [f"a spec.{TIMEOUT}"], [])
