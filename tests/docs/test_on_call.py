@@ -93,10 +93,12 @@ async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell)
         assert (found, says in output) == (code, True)
 
 
-def test_only_a_damaged_stored_value_leads_to_deletion():
+def test_runbook_has_no_command_that_deletes_an_unreadable_object():
     """When the runbook advises on an object that the server cannot read, no error message should lead to its deletion,
-    and neither should complete JSON or an encrypted value.
+    and the only use of etcdctl should be to list keys.
     """
-    assert not [row for row in ROWS["An object that the server cannot read"] if "delet" in row[2].lower()]
-    values = [row[0] for row in ROWS["Inspecting the stored value"] if "#deleting-a-damaged-object" in row[2]]
-    assert [value.startswith("JSON that is cut off") for value in values] == [True]
+    title = "An object that the server cannot read"
+    assert not [row for row in ROWS[title] if "delet" in row[2].lower()]
+    section = page("on-call").partition(f"\n## {title}\n")[2].partition("\n## ")[0]
+    assert re.findall(r"`(etcdctl[^`]*)`", section) == ["etcdctl get --prefix --keys-only /registry/"]
+    assert not re.findall(r"`[^`\s]*(?:kubectl[^`]* delete|ignoreStoreReadError)", section)

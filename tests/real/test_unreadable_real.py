@@ -224,68 +224,11 @@ async def test_scan_locates_damaged_json_without_quoting_it(gated_server, capsys
             assert [words in printed for words in (reason, place, "hunter2")] == [True, True, False], printed
             assert runbook_verdict(printed) == "May be intact"
 
+        # The runbook's confirmation fails for the damaged object, and not for the one that "the list fails" names.
+        get = f"kubectl -n default get {STORED}"
+        assert "Error from server" in await cluster.shell(f"{get} a && ! {get} b 2>&1")
+
 
 def stored_value(server, name):
     key = coded(f"/registry/{STORED.group}/widgets/default/{name}".encode())
     return key, base64.b64decode(server.api.etcd("range", {"key": key})["kvs"][0]["value"])
-
-
-async def follow_runbook(server, cluster, capsys, resource, name):
-    """Scan until an object fails with a decoding error, and return the runbook's verdict on its stored value."""
-
-    async def scan_fails():
-        capsys.readouterr()
-        return await execute(parse(["scan", str(resource), "-A", "--kubeconfig", str(cluster.kubeconfig)]))
-
-    await wait_until(scan_fails)
-    assert runbook_verdict(" ".join("".join(capsys.readouterr()).split())) == "May be intact"
-    assert "Error from server" in await cluster.shell(f"! kubectl -n default get {resource} {name} 2>&1")
-
-    rows = tables(page("on-call"))["Inspecting the stored value"]
-    _, value = stored_value(server, name)
-    try:
-        words = "Complete JSON" if {"apiVersion", "kind", "metadata"} <= json.loads(value).keys() else "lacks"
-    except ValueError:
-        words = "cut off" if value.startswith(b"{") else "encrypted"
-    ((verdict, advice),) = [row[1:] for row in rows if words in row[0]]
-    assert ("#deleting-a-damaged-object" in advice) == (verdict == "Damaged")
-    return verdict
-
-
-@pytest.mark.parametrize("gate", [False, True])
-async def test_runbook_calls_only_a_cut_off_value_damaged(gated_server, capsys):
-    """When a conversion webhook or a new schema causes a decoding error, the runbook should find no damage. When the
-    stored value is cut off, it should.
-    """
-    converted = None
-
-    async def webhook(request):
-        review = await request.json()
-        response = {"uid": review.pop("request")["uid"], "result": {"status": "Success"}}
-        return web.json_response(review | {"response": response | {"convertedObjects": [converted]}})
-
-    async with gated_server.cluster() as cluster, widgets_with_webhook(gated_server, cluster, webhook):
-        template = {"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": {"version": 1}}}
-        created = await cluster.create(STORED, {"metadata": {"name": "a", "namespace": "default"}, "spec": template})
-        assert await follow_runbook(gated_server, cluster, capsys, CONVERTED, "a") == "No sign of damage"
-        converted = {"apiVersion": CONVERTED.api_version, "metadata": created["metadata"]}
-        assert await follow_runbook(gated_server, cluster, capsys, CONVERTED, "a") == "No sign of damage"
-
-        key, intact = stored_value(gated_server, "a")
-        gated_server.api.etcd("put", {"key": key, "value": coded(intact[:-20])})
-        assert await follow_runbook(gated_server, cluster, capsys, STORED, "a") == "Damaged"
-        gated_server.api.etcd("put", {"key": key, "value": coded(intact)})
-        converted = created | {"apiVersion": CONVERTED.api_version}
-        assert not await scan(cluster, capsys, str(CONVERTED), "-A")
-
-        # The server rejects the numeric label only after a conversion, so the other version gets the new schema.
-        embedded = {
-            "type": "object",
-            "x-kubernetes-embedded-resource": True,
-            "x-kubernetes-preserve-unknown-fields": True,
-        }
-        patch = [
-            {"op": "add", "path": "/spec/versions/1/schema/openAPIV3Schema/properties", "value": {"spec": embedded}}
-        ]
-        await cluster.kubectl("patch", "crd", f"widgets.{STORED.group}", "--type=json", "-p", json.dumps(patch))
-        assert await follow_runbook(gated_server, cluster, capsys, CONVERTED, "a") == "No sign of damage"
