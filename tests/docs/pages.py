@@ -51,6 +51,13 @@ def program(name: str, function: str) -> dict[str, Any]:
     return _execute(text, f"{name}.md: {function}")
 
 
+def evict_with_pods() -> Any:
+    """Return `evict` from docs/throttle.md, with the last line that the page prescribes for `evict_promptly`."""
+    (text,) = [text for text in blocks("throttle") if defined(text) == "evict"]
+    (last_line,) = re.findall(r"`(yield .*?)`", prose("throttle"))
+    return _execute(text.rpartition("yield ")[0] + last_line, "throttle.md: evict")["evict"]
+
+
 def load(title: str) -> dict[str, Any]:
     """Run a program such as `howto/create: register` or `examples/collector.py`, and return its names."""
     if title.endswith(".py"):

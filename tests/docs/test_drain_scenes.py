@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
@@ -12,10 +13,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from eviction import Deadline, EvictionThrottle
-from informer import Resource, checks
+from informer import InformerOptions, Resource, blocking, checks
 from informer.resources import NODES, PODS
 from informer.testing import now
-from tests.docs.pages import load
+from tests.docs.pages import evict_with_pods, load
 from tests.docs.scenes import Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.test_examples import use_virtual_clocks
@@ -163,6 +164,36 @@ class TestGuidePass(OnePass):
         self.names["Deadline"] = SimpleNamespace(since=since)
         drains = dict.fromkeys(nodes, self.started_at)
         return (await asyncio.to_thread(self.names["one_pass"], drains, evict, self.names["throttle"])).requeue
+
+
+class TestEvictPromptly(OnePass):
+    program = "throttle: evict_promptly"
+
+    async def run(self):
+        official = pytest.importorskip("kubernetes")
+        loop = asyncio.get_running_loop()
+
+        async def sleep(seconds):
+            loop.wait_for_threads = False
+            try:
+                await asyncio.sleep(seconds)
+            finally:
+                loop.wait_for_threads = True
+
+        class Event(threading.Event):
+            def wait(self, timeout):
+                """Wait on virtual time. No PDB wakes the program in these scenes."""
+                asyncio.run_coroutine_threadsafe(sleep(timeout), loop).result()
+
+        factory = partial(blocking.InformerFactory, options=InformerOptions(max_backoff=1))
+        use_virtual_clocks(self.names)
+        self.names["EvictionThrottle"] = partial(EvictionThrottle, clock=loop.time)
+        self.names["threading"] = SimpleNamespace(Event=Event)
+        self.names["blocking"] = SimpleNamespace(InformerFactory=factory)
+        with official.config.new_client_from_config(str(self.directory / "kubeconfig")) as client:
+            core = official.client.CoreV1Api(client)
+            await asyncio.to_thread(self.names["evict_promptly"], core, [*self.nodes], partial(evict_with_pods(), core))
+        self.has_returned = True
 
 
 # ---------------------------------------------------------------------- eviction.md

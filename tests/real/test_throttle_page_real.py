@@ -1,14 +1,16 @@
 """The programs of docs/throttle.md, on a whole control plane."""
 
 import asyncio
+import threading
 from datetime import UTC, datetime
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from eviction import EvictionThrottle
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
-from tests.docs.pages import README, program
+from tests.docs.pages import README, evict_with_pods, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import Pool, record
 
@@ -40,6 +42,39 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
         await pool.allow("web", 1)
     statuses = [one.status for one in sent if one.is_eviction]
     assert (statuses[0], statuses.count(201)) == (429, 1)
+
+
+async def test_own_client_evicts_four_replicas_without_waiting_for_the_throttle(core: Cluster) -> None:
+    """When a PDB allows one of four replicas on two nodes to be unavailable, `evict_promptly` from docs/throttle.md
+    should evict them all without waiting for the `EvictionThrottle` retry interval.
+    """
+    kubernetes = pytest.importorskip("kubernetes")
+    pool = Pool(core, await core.namespace())
+    nodes = await pool.nodes(2)
+    await pool.app("web", 4)
+    await pool.budget("web", 1)
+    await pool.nodes(1)
+    for node in nodes:
+        await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    may_evict = {"apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"]}
+    account = await core.account(may_read(PODS), may_read(POD_DISRUPTION_BUDGETS), may_evict)
+
+    class Event(threading.Event):
+        def wait(self, timeout):
+            was_set = super().wait(min(timeout, GIVE_UP_SECONDS))
+            assert was_set or timeout < GIVE_UP_SECONDS, "the index has not woken the program"
+
+    names = program("throttle", "evict_promptly")
+    names["EvictionThrottle"] = partial(EvictionThrottle, interval=3600)  # only the index can end this delay in time
+    names["threading"] = SimpleNamespace(Event=Event)
+    with kubernetes.config.new_client_from_config(str(account)) as client:
+        api = kubernetes.client.CoreV1Api(client)
+        await asyncio.to_thread(names["evict_promptly"], api, nodes, partial(evict_with_pods(), api))
+
+    async def are_empty() -> bool:
+        return not await pool.pods(*nodes)
+
+    await wait_until(are_empty)
 
 
 @pytest.mark.parametrize("page", [README, "throttle"])
