@@ -75,6 +75,14 @@ def is_any_field(steps: Names) -> bool:
     return tuple(steps[:2]) in {("spec", None), ("status", None)}
 
 
+def declares_map_keys(schema: Schema) -> bool:
+    """Return whether a schema's properties look like the keys of a Go map, such as MPIJob's `Launcher` and `Worker`.
+
+    A struct has fields that start in lower case, even if some are acronyms such as `TLS`.
+    """
+    return all(name[:1].isupper() for name in schema["properties"])
+
+
 def shows_the_type(fault: str, path: Names, value: bytes) -> bool:
     """Return whether a valid value is evidence of the field's type.
 

@@ -306,12 +306,15 @@ async def test_error_without_an_exact_field_yields_only_a_possible_cause(server:
     assert ("--check" in printed, "The error names only spec" in printed) == (False, True)
 
 
-@pytest.mark.parametrize(("key", "is_map_key"), [("Worker", True), ("worker", False)])
-async def test_capitalized_property_counts_as_a_map_key(server, cli, key, is_map_key):
-    """When Go's path omits a property that the CRD declares, `scan` should look below that property only if it is
-    capitalized, as the keys of a Go map often are.
+@pytest.mark.parametrize(
+    ("sibling", "key", "is_map_key"),
+    [("Launcher", "Worker", True), ("launcher", "worker", False), ("env", "TLS", False)],
+)
+async def test_capitalized_properties_count_as_map_keys(server, cli, sibling, key, is_map_key):
+    """When Go's path omits a property that the CRD declares, `scan` should look below that property only if it and its
+    siblings are capitalized, as the keys of a Go map often are.
     """
-    server.create(CRDS, nodepools_crd(replicaSpecs={"type": "object", "properties": {"Launcher": ANY, key: ANY}}))
+    server.create(CRDS, nodepools_crd(replicaSpecs={"type": "object", "properties": {sibling: ANY, key: ANY}}))
     for name, value in {"good": "true", "bad": True}.items():
         create(server, name, {"replicaSpecs": {key: {"env": [{"value": "a"}, {"value": value}]}}})
     found = await cli("scan", "--error", go("bool", "spec.replicaSpecs.env.value", "string"), "-o", "json")
@@ -319,13 +322,13 @@ async def test_capitalized_property_counts_as_a_map_key(server, cli, key, is_map
     assert (fields(found.json["bad"]), found.json["possible"]) == (expected, [])
 
 
-async def test_capitalized_property_below_the_errors_path_keeps_its_schema(server, cli):
-    """When an error's path ends above two capitalized properties, the CRD should still rule out the one it allows."""
-    properties = {"Keep": TEXT | {"pattern": "^[0-9]+w$"}, "Wait": TEXT | {"pattern": "^[0-9]+s$"}}
-    server.create(CRDS, nodepools_crd(times={"type": "object", "properties": properties}))
-    create(server, "bad", {"times": {"Keep": "1w", "Wait": "1w"}})
-    found = await cli("scan", "--error", f"{LIST}{ITER}Times: unmarshalerDecoder: {WEEK}", "-o", "json")
-    assert fields(found.json["bad"]) == ["bad spec.times.Wait"]
+async def test_schema_below_a_declared_map_key_still_rules_out_a_value(server, cli):
+    """When the CRD declares a string below a capitalized property, an error about a string should not list that field."""
+    worker = {"type": "object", "properties": {"size": TEXT}}
+    server.create(CRDS, nodepools_crd(replicaSpecs={"type": "object", "properties": {"Worker": worker}}))
+    create(server, "good", {"replicaSpecs": {"Worker": {"size": "auto"}}})
+    found = await cli("scan", "--error", go("string", "spec.replicaSpecs.size", "int32"), "-o", "json")
+    assert (found.json["bad"], found.json["possible"]) == ([], [])
 
 
 async def test_kind_in_two_groups_is_disambiguated_by_the_schema(server: FakeApiServer, cli: Cli) -> None:
