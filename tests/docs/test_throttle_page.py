@@ -255,3 +255,24 @@ def test_own_client_is_throttled_until_the_pdb_opens():
     30 seconds, and then as soon as the PDB allows it.
     """
     assert OwnClient(opens_at=125).run() == [0, 30, 60, 90, 120, 125]
+
+
+@needs_official
+def test_own_client_resumes_when_an_overlapping_pdb_is_deleted():
+    """When two PDBs select a node's pods and one is deleted, `evict_promptly` from docs/throttle.md should try the node
+    again at once, instead of after the throttle's five minutes.
+    """
+
+    class Overlapping(OwnClient):
+        def evict(self, node):
+            if not self.attempts:
+                self.server.create(BUDGETS, budget("other", {"app": "web"}, namespace="shop", allowed=2))
+                eventually(lambda: self.updates == 2)
+            self.attempts.append(self.now)
+            return evict_with_pods()(self.core, node)
+
+        def open_budget(self):
+            self.server.delete(BUDGETS, "web", namespace="shop")
+            eventually(self.woken.is_set)
+
+    assert Overlapping(opens_at=3).run() == [0, 3]
