@@ -78,9 +78,15 @@ def is_any_field(steps: Names) -> bool:
 def declares_map_keys(schema: Schema) -> bool:
     """Return whether a schema's properties look like the keys of a Go map, such as MPIJob's `Launcher` and `Worker`.
 
-    A struct has fields that start in lower case, even if some are acronyms such as `TLS`.
+    A struct has fields that start in lower case, even if some are acronyms such as `TLS`. A struct without JSON tags
+    has only capitalized fields, but usually not all of them are objects.
     """
-    return all(name[:1].isupper() for name in schema["properties"])
+    return all(name[:1].isupper() and _is_object(part) for name, part in schema["properties"].items())
+
+
+def _is_object(schema: Schema) -> bool:
+    # A CRD of apiextensions.k8s.io/v1beta1 may omit `type`.
+    return schema.get("type") == "object" or "properties" in schema
 
 
 def shows_the_type(fault: str, path: Names, value: bytes) -> bool:

@@ -322,6 +322,27 @@ async def test_capitalized_properties_count_as_map_keys(server, cli, sibling, ke
     assert (fields(found.json["bad"]), found.json["possible"]) == (expected, [])
 
 
+@pytest.mark.parametrize("sibling", [TEXT, {"type": "integer"}, {"type": "array", "items": TEXT}])
+async def test_capitalized_fields_of_a_struct_are_not_map_keys(server, cli, sibling):
+    """When all of a struct's fields are capitalized but one is not an object, `scan` should not look below the others."""
+    app = {"type": "object", "properties": {"Name": sibling, "Config": ANY}}
+    server.create(CRDS, nodepools_crd(App=app))
+    create(server, "good", {"App": {"Config": {"port": "8080"}}})
+    create(server, "other", {"App": {"Config": {"port": 8080}}})
+    found = await cli("scan", "--error", go("string", "spec.App.Port", "int32"), "-o", "json")
+    assert (found.code, found.json["bad"], found.json["possible"]) == (0, [], [])
+
+
+async def test_declared_map_keys_may_omit_their_type(server, cli):
+    """When an old CRD declares capitalized properties without `type: object`, `scan` should still look below them."""
+    replica = {"properties": {"replicas": {"type": "integer"}}}
+    server.create(CRDS, nodepools_crd(replicaSpecs={"properties": {"Launcher": replica, "Worker": replica}}))
+    for name, value in {"good": "true", "bad": True}.items():
+        create(server, name, {"replicaSpecs": {"Worker": {"env": [{"value": value}]}}})
+    found = await cli("scan", "--error", go("bool", "spec.replicaSpecs.env.value", "string"), "-o", "json")
+    assert fields(found.json["bad"]) == ["bad spec.replicaSpecs.Worker.env[0].value"]
+
+
 async def test_schema_below_a_declared_map_key_still_rules_out_a_value(server, cli):
     """When the CRD declares a string below a capitalized property, an error about a string should not list that field."""
     worker = {"type": "object", "properties": {"size": TEXT}}

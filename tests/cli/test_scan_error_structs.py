@@ -7,8 +7,8 @@ from functools import reduce
 
 import pytest
 
-from tests.cli.conftest import NODEPOOLS, pool
-from tests.cli.test_scan_error import fields
+from tests.cli.conftest import CRDS, NODEPOOLS, nodepools_crd, pool
+from tests.cli.test_scan_error import ANY, LIST, TEXT, fields
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
 
@@ -122,7 +122,7 @@ DAY_IN_SPEC = (
 TIMEOUT = "meshConfig.connectTimeout"
 
 
-async def scan_specs(server, cli, specs):
+async def scan_specs(server, cli, specs, line=DAY_IN_SPEC):
     """Create objects from dotted paths below `spec`, and return the exit code, and the invalid and the possible fields."""
     for name, values in specs.items():
         spec = {}
@@ -130,7 +130,7 @@ async def scan_specs(server, cli, specs):
             *parents, last = path.split(".")
             reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[last] = value
         server.create(NODEPOOLS, pool(name) | {"spec": spec})
-    found = await cli("scan", "--error", DAY_IN_SPEC, "-o", "json")
+    found = await cli("scan", "--error", line, "-o", "json")
     assert not [entry for entry in found.json["possible"] if entry["commands"]]
     return found.code, fields(found.json["bad"]), sorted(fields(found.json["possible"]))
 
@@ -160,3 +160,32 @@ async def test_only_field_below_spec_with_the_quoted_string_is_confirmed(server,
     """When an error names only `spec`, which holds nothing but durations, the one field that matches should be invalid."""
     specs = {"a": {TIMEOUT: "1d"}, "b": {TIMEOUT: "6h"}}
     assert await scan_specs(server, cli, specs) == (1, [f"a spec.{TIMEOUT}"], [])
+
+
+@pytest.mark.parametrize("twin", ["values.scrapeInterval", "values.prometheus.scrapeInterval"])
+@pytest.mark.parametrize("declared", ["timeout", TIMEOUT])
+async def test_undeclared_twin_of_a_declared_field_is_only_a_possible_cause(server, cli, declared, twin):
+    """When an error names only `spec`, and a declared and a free-form field both have the string that it quotes, `scan`
+    should confirm only the declared field.
+    """
+    mesh_config = {"type": "object", "properties": {"connectTimeout": TEXT}}
+    server.create(CRDS, nodepools_crd(timeout=TEXT, meshConfig=mesh_config, values=ANY))
+    specs = {"a": {declared: "1d"}, "b": {twin: "1d"}, "c": {declared: "6h", twin: "6h"}}
+    assert await scan_specs(server, cli, specs) == (1, [f"a spec.{declared}"], [f"b spec.{twin}"])
+
+
+@pytest.mark.parametrize(
+    "path", ["", "v1beta1.NodePoolList.Items: []v1beta1.NodePool: v1beta1.NodePool.Spec: v1beta1.Entry.Timeout: "]
+)
+async def test_entries_of_a_spec_that_is_a_map_are_confirmed(server, cli, path):
+    """When `spec` is a map of structs, and the error has the whole path or none, `scan` should confirm every entry that
+    has the quoted string.
+    """
+    crd = nodepools_crd()
+    entry = {"type": "object", "properties": {"timeout": TEXT}}
+    schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+    schema["properties"]["spec"] = {"type": "object", "additionalProperties": entry}
+    server.create(CRDS, crd)
+    specs = {"a": {"web.timeout": "30"}, "b": {"db.timeout": "30"}, "c": {"web.timeout": "30s"}}
+    line = f'{LIST}{path and path + "unmarshalerDecoder: "}time: missing unit in duration "30"'
+    assert await scan_specs(server, cli, specs, line) == (1, ["a spec.web.timeout", "b spec.db.timeout"], [])
