@@ -276,3 +276,16 @@ def test_own_client_resumes_when_an_overlapping_pdb_is_deleted():
             eventually(self.woken.is_set)
 
     assert Overlapping(opens_at=3).run() == [0, 3]
+
+
+@needs_official
+def test_own_client_resumes_after_a_refusal_that_names_no_pdb():
+    """When `evict` yields a `Refusal` of the kind `BUDGET` without a PDB's name, `evict_promptly` from docs/throttle.md
+    should still try the node again as soon as the PDB allows it.
+    """
+
+    class Nameless(OwnClient):
+        def evict(self, node):
+            return [(rejected, BLOCKED) for rejected, _ in super().evict(node)]
+
+    assert Nameless(opens_at=3).run() == [0, 3]
