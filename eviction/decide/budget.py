@@ -15,7 +15,7 @@ MIN_GAP: Final = 1.0
 Verdict: TypeAlias = Literal["allowed", "blocked", "unknown"]
 
 BudgetKey: TypeAlias = tuple[str, str]
-"""The namespace and name of a PDB. An empty name stands for a PDB in that namespace that has not been identified."""
+"""The namespace and name of a PDB. An empty name stands for any PDB in that namespace, including an unknown one."""
 
 
 @define

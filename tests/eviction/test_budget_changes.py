@@ -4,6 +4,8 @@ from unittest.mock import patch
 
 import pytest
 
+from eviction import PodRef
+
 from .test_budgets import DB, IndexHarness, budget, pod
 
 WEB_AND_DB = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web", "db"]}]}
@@ -109,6 +111,66 @@ def test_reservation_moves_on_if_another_pdb_selects_its_pod(world, app, woken):
     assert world.take_woken() == ["n1"]
     world.index.set(budget("b", {"matchLabels": {"app": app}}))
     assert world.take_woken() == woken
+
+
+def test_pdb_in_another_namespace_ends_no_reservation(world):
+    """When a new PDB in another namespace matches the labels of a pod with a reservation, it should wake no other node."""
+    world.index.set(budget("a"))
+    block(world, "n1", "n2")
+    world.index.set(budget("a", allowed=1))
+    elsewhere = budget("b")
+    elsewhere["metadata"]["namespace"] = "other"
+    world.index.set(elsewhere)
+    assert world.take_woken() == ["n1"]
+
+
+def test_pod_with_unknown_labels_waits_for_a_new_pdb_too(world):
+    """When the PDB of a pod with unknown labels is replaced, it should wake the node once the new PDB opens."""
+    world.index.set(budget("a"))
+    world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
+    world.index.set(budget("b"))
+    world.index.drop(budget("a"))
+    assert world.take_woken() == []
+    world.index.set(budget("b", allowed=1))
+    assert world.take_woken() == ["n1"]
+
+
+def test_selector_that_is_edited_in_place_counts_as_changed(world):
+    """When a caller edits a PDB's selector in place and passes the same dict to `set`, it should notice the change."""
+    pdb = budget("a", {"matchLabels": {"app": "db"}})
+    world.index.set(pdb)
+    block(world, "n1")
+    pdb["spec"]["selector"]["matchLabels"]["app"] = "web"
+    pdb["status"]["disruptionsAllowed"] = 1
+    world.index.set(pdb)
+    assert world.take_woken() == ["n1"]
+
+
+def test_pod_that_is_registered_again_is_matched_by_its_new_labels(world):
+    """When a relabelled pod is registered again without `forget`, it should match new selectors against the new labels."""
+    world.index.set(budget("a", DB))
+    world.block("n1", pod("p", {"app": "cache"}))
+    world.index.waiting("n1", pod("p", {"app": "db"}))
+    world.index.set(budget("a", WEB_AND_DB, allowed=1))
+    assert world.take_woken() == ["n1"]
+
+
+@pytest.mark.parametrize(
+    ("method", "changed", "ending"),
+    [("set", budget("a", DB), "set"), ("drop", budget("a"), "set"), ("set", budget("a", allowed=1), "drop")],
+)
+def test_end_of_a_quarantine_wakes_a_node_that_was_freed_meanwhile(world, method, changed, ending):
+    """When a pod's PDB is deleted or deselects it while another PDB is invalid, it should wake the node once that PDB
+    is repaired. The deletion of the invalid PDB should wake the node after any change.
+    """
+    invalid = budget("invalid", DB)
+    world.index.set(budget("a"))
+    block(world, "n1")
+    world.index.quarantined(None, invalid)
+    getattr(world.index, method)(changed)
+    assert world.take_woken() == []
+    getattr(world.index, ending)(invalid)
+    assert world.take_woken() == ["n1"]
 
 
 def test_change_of_status_examines_only_the_pdbs_own_nodes(world):
