@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from informer.checks.crd_schema import INT_OR_STRING, Schema
+from informer.checks.crd_schema import INT_OR_STRING, Schema, schema_at, types_of
 
 Names: TypeAlias = Sequence[str | int | None]
 
@@ -78,15 +78,13 @@ def is_any_field(steps: Names) -> bool:
 def declares_map_keys(schema: Schema) -> bool:
     """Return whether a schema's properties look like the keys of a Go map, such as MPIJob's `Launcher` and `Worker`.
 
-    A struct has fields that start in lower case, even if some are acronyms such as `TLS`. A struct without JSON tags
-    has only capitalized fields, but usually not all of them are objects.
+    A struct has fields that start in lower case, even if some are acronyms such as `TLS`. All properties must also be
+    objects, because a struct without JSON tags has only capitalized fields too. A property without a `type`, such as a
+    free-form one, counts as an object.
     """
-    return all(name[:1].isupper() and _is_object(part) for name, part in schema["properties"].items())
-
-
-def _is_object(schema: Schema) -> bool:
-    # A CRD of apiextensions.k8s.io/v1beta1 may omit `type`.
-    return schema.get("type") == "object" or "properties" in schema
+    names = schema["properties"]
+    types = {json_type for name in names for json_type in types_of(schema_at(schema, [name]))}
+    return all(name[:1].isupper() for name in names) and types <= {"object"}
 
 
 def shows_the_type(fault: str, path: Names, value: bytes) -> bool:

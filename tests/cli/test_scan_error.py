@@ -333,9 +333,11 @@ async def test_capitalized_fields_of_a_struct_are_not_map_keys(server, cli, sibl
     assert (found.code, found.json["bad"], found.json["possible"]) == (0, [], [])
 
 
-async def test_declared_map_keys_may_omit_their_type(server, cli):
-    """When an old CRD declares capitalized properties without `type: object`, `scan` should still look below them."""
-    replica = {"properties": {"replicas": {"type": "integer"}}}
+@pytest.mark.parametrize(
+    "replica", [{"properties": {"replicas": {"type": "integer"}}}, {"x-kubernetes-preserve-unknown-fields": True}]
+)
+async def test_declared_map_keys_may_omit_their_type(server, cli, replica):
+    """When a CRD declares capitalized properties without `type: object`, `scan` should still look below them."""
     server.create(CRDS, nodepools_crd(replicaSpecs={"properties": {"Launcher": replica, "Worker": replica}}))
     for name, value in {"good": "true", "bad": True}.items():
         create(server, name, {"replicaSpecs": {"Worker": {"env": [{"value": value}]}}})
