@@ -11,8 +11,8 @@ import re
 import msgspec
 
 # The JSON keys that `/openapi/v2` declares as a Quantity, or as a list or map of them. The clients' classes do not
-# record that. The table covers Kubernetes 1.34, and version 37 of both clients (Kubernetes 1.37). It omits the alpha
-# and beta fields that only older clients have, including those of autoscaling/v2beta1.
+# record that. The table has the fields of two versions: Kubernetes 1.34, and version 37 of the clients. It omits the
+# alpha and beta fields that only older clients have, including those of autoscaling/v2beta1.
 _KEYS_BY_CLASS = {
     "CSIStorageCapacity": {"capacity", "maximumVolumeSize"},
     "CapacityRequestPolicy": {"default", "validValues"},
