@@ -151,6 +151,8 @@ def test_pod_that_is_registered_again_is_matched_by_its_new_labels(world):
     world.index.set(budget("a", DB))
     world.block("n1", pod("p", {"app": "cache"}))
     world.index.waiting("n1", pod("p", {"app": "db"}))
+    world.index.set(budget("a", WEB_AND_DB))
+    assert world.take_woken() == []
     world.index.set(budget("a", WEB_AND_DB, allowed=1))
     assert world.take_woken() == ["n1"]
 
