@@ -78,9 +78,9 @@ def is_any_field(steps: Names) -> bool:
 def declares_map_keys(schema: Schema) -> bool:
     """Return whether a schema's properties look like the keys of a Go map, such as MPIJob's `Launcher` and `Worker`.
 
-    A struct has fields that start in lower case, even if some are acronyms such as `TLS`. All properties must also be
-    objects, because a struct without JSON tags has only capitalized fields too. A property without a `type`, such as a
-    free-form one, counts as an object.
+    Every property must be capitalized, because a struct normally has fields that start in lower case, even if some are
+    acronyms such as `TLS`. Every property must also be an object, because a struct without JSON tags has only
+    capitalized fields. A property without a `type`, such as a free-form one, counts as an object.
     """
     names = schema["properties"]
     types = {json_type for name in names for json_type in types_of(schema_at(schema, [name]))}
