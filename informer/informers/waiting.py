@@ -58,7 +58,9 @@ async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -
         await for_each([scope for scope in scopes if not scope.cache.readable], lambda scope: for_sync(scope, timeout))
     except SyncError as error:
         if late := sorted(scope.sync_error_text() for scope in scopes if scope.wanted_by and not scope.cache.readable):
-            raise SyncError("; ".join(late) + f" (waited {clock() - begun:.3g} s)") from error
+            seconds = clock() - begun
+            waited = f"{seconds:.3g}" if seconds < 100 else f"{seconds:.0f}"  # `.3g` would turn 1800 into 1.8e+03
+            raise SyncError("; ".join(late) + f" (waited {waited} s)") from error
 
 
 async def for_sync(scope: Scope[T], timeout: float | None) -> None:

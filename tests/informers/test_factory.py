@@ -288,6 +288,16 @@ async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, c
         assert caught.value.__cause__ is not None
 
 
+@pytest.mark.parametrize(("seconds", "shown"), [(0.25, "0.25"), (12.34, "12.3"), (999.7, "1000"), (1800, "1800")])
+async def test_time_waited_has_no_exponent(server: FakeApiServer, client, seconds, shown):
+    """When `factory.wait_for_sync` times out, its error should give even a long time as a plain number."""
+    server.faults.add(match("list"), faults.NoAnswer(), times=None)
+    async with InformerFactory(client) as factory:
+        factory.informer(WIDGETS)
+        with pytest.raises(SyncError, match=rf"\(waited {shown} s\)"):
+            await factory.wait_for_sync(timeout=seconds)
+
+
 async def test_forbidden_list_fails_wait_for_sync_early(server: FakeApiServer, client):
     """When an informer's LIST requests keep getting 403, `factory.wait_for_sync` should raise SyncError within seconds,
     even if the caller gave it a one-hour timeout.
