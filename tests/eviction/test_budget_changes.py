@@ -1,6 +1,6 @@
 """BudgetIndex: waking nodes whose PDBs are replaced, deleted or given other selectors while they wait."""
 
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -144,6 +144,44 @@ def test_selector_that_is_edited_in_place_counts_as_changed(world):
     pdb["status"]["disruptionsAllowed"] = 1
     world.index.set(pdb)
     assert world.take_woken() == ["n1"]
+
+
+class Plain:
+    """An object whose `repr` and equality ignore its contents."""
+
+    def __init__(self, **fields):
+        vars(self).update(fields)
+
+
+@pytest.mark.parametrize("double", [Plain, Mock])
+@pytest.mark.parametrize("part", ["labels", "values", "operator"])
+def test_selector_object_that_is_edited_in_place_counts_as_changed(world, double, part):
+    """When a selector is a mock or a plain object, and an edit in place makes it select a waiting pod, it should wake
+    the node.
+    """
+    labels = {"app": "db" if part == "labels" else "web"}
+    values = ["db" if part == "values" else "web"]
+    expression = double(key="app", operator="NotIn" if part == "operator" else "In", values=values)
+    pdb = budget("a", double(match_labels=labels, match_expressions=[expression]))
+    world.index.set(pdb)
+    block(world, "n1")
+    labels["app"] = values[0] = "web"
+    expression.operator = "In"
+    pdb["status"]["disruptionsAllowed"] = 1
+    world.index.set(pdb)
+    assert world.take_woken() == ["n1"]
+
+
+@pytest.mark.parametrize("double", [dict, Plain, Mock])
+def test_selector_with_equal_contents_counts_as_unchanged(world, double):
+    """When a PDB is set again during an eviction, with a new selector object that has the same labels in another order,
+    it should not wake the node of a pod that it has never selected.
+    """
+    world.index.set(budget("a", double(matchLabels={"app": "db", "tier": "1"})))
+    mark = world.throttle.mark()
+    world.index.set(budget("a", double(matchLabels={"tier": "1", "app": "db"})))
+    world.index.waiting("n1", pod("p", {"app": "web"}), since=mark)
+    assert world.take_woken() == []
 
 
 def test_pod_that_is_registered_again_is_matched_by_its_new_labels(world):
