@@ -189,3 +189,21 @@ async def test_entries_of_a_spec_that_is_a_map_are_confirmed(server, cli, path):
     specs = {"a": {"web.timeout": "30"}, "b": {"db.timeout": "30"}, "c": {"web.timeout": "30s"}}
     line = f'{LIST}{path and path + "unmarshalerDecoder: "}time: missing unit in duration "30"'
     assert await scan_specs(server, cli, specs, line) == (1, ["a spec.web.timeout", "b spec.db.timeout"], [])
+
+
+@pytest.mark.parametrize("parent", ["timeouts", "values.timeouts"])
+async def test_two_keys_of_one_free_form_map_are_confirmed(server, cli, parent):
+    """When an error names only `spec`, and two keys of one free-form map have its string, `scan` should confirm both."""
+    server.create(CRDS, nodepools_crd(timeouts=ANY, values=ANY))
+    read, write = f"{parent}.read", f"{parent}.write"
+    specs = {"a": {read: "1d"}, "b": {write: "1d"}, "c": {read: "6h", write: "6h"}}
+    assert await scan_specs(server, cli, specs) == (1, [f"a spec.{read}", f"b spec.{write}"], [])
+
+
+@pytest.mark.parametrize("first", ["timeouts.read", "values.timeout", "values.mesh.timeout"])
+async def test_keys_of_different_free_form_maps_are_only_possible_causes(server, cli, first):
+    """When an error names only `spec`, and keys of two free-form maps have its string, `scan` should confirm neither."""
+    server.create(CRDS, nodepools_crd(timeouts=ANY, values=ANY))
+    second = "values.prometheus.scrapeInterval"
+    specs = {"a": {first: "1d"}, "b": {second: "1d"}, "c": {first: "6h", second: "6h"}}
+    assert await scan_specs(server, cli, specs) == (0, [], [f"a spec.{first}", f"b spec.{second}"])
