@@ -1,0 +1,87 @@
+"""`evict_all` from docs/throttle.md, when a blocked pod changes and its PDBs do not."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from informer.resources import PODS
+from informer.testing import FakeApiServer, faults, match
+from informer.testing.eviction import BUDGETS, FakeEvictions, budget
+from tests.docs.pages import program
+from tests.docs.test_programs import pod
+
+READY = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
+UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+FINISHED = {"status": {"phase": "Succeeded"}}
+RELABELLED = {"metadata": {"labels": {"app": "standby"}}}
+
+
+@pytest.fixture
+async def server():
+    async with FakeApiServer([PODS, BUDGETS]) as server:
+        server.create(PODS, pod("a", "node-1") | READY)
+        yield server
+
+
+def protect(server, name="web", allowed=0):
+    server.create(BUDGETS, budget(name, {"app": "web"}, namespace="shop", allowed=allowed))
+
+
+@asynccontextmanager
+async def evicting(server):
+    async with server.api_client() as api, asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(program("throttle", "evict_all")["evict_all"](api, ["node-1"]))
+        yield task
+        task.cancel()
+
+
+def attempts(server):
+    return [request.name for request in server.requests if request.subresource == "eviction"]
+
+
+@pytest.mark.parametrize(
+    ("change", "pdbs"),
+    [(RELABELLED, 1), (RELABELLED, 2), (FINISHED, 1), (FINISHED, 2), (UNREADY, 1)],
+    ids=["relabelled", "relabelled under two", "finished", "finished under two", "unready"],
+)
+@pytest.mark.parametrize("after", [6, 65])
+async def test_pod_that_loses_its_protection_is_evicted_promptly(server, change, pdbs, after):
+    """When a change of a blocked pod ends its PDBs' protection, the program should evict it within two seconds."""
+    evictions = FakeEvictions(server)
+    for number in range(pdbs):
+        protect(server, f"web-{number}")
+    async with evicting(server) as task:
+        await asyncio.sleep(after)
+        assert evictions.evicted == []
+        server.patch(PODS, "a", change, namespace="shop")
+        await asyncio.wait_for(task, 2)
+    assert evictions.evicted == ["shop/a"]
+
+
+async def test_change_during_an_attempt_is_not_missed(server):
+    """When a pod is relabelled while its rejection is still in flight, the program should retry promptly afterwards."""
+    evictions = FakeEvictions(server)
+    protect(server)
+    server.faults.add(match(subresource="eviction"), faults.Drip(200, chunk=100))
+    async with evicting(server) as task:
+        await server.wait_until(lambda: any(request.status == 429 for request in server.requests))
+        server.patch(PODS, "a", RELABELLED, namespace="shop")
+        await asyncio.wait_for(task, 5)
+    assert evictions.evicted == ["shop/a"]
+
+
+async def test_unrelated_changes_cause_no_extra_evictions(server):
+    """When a webhook blocks a pod, neither changes of an unrelated label nor the termination of an evicted neighbour
+    should shorten the node's delay.
+    """
+    FakeEvictions(server).deny("not now", code=429, when=lambda pod: pod["metadata"]["name"] == "a")
+    protect(server, allowed=2)
+    server.create(PODS, pod("b", "node-1") | READY)
+    server.patch(PODS, "b", {"metadata": {"finalizers": ["example.test/slow"]}}, namespace="shop")
+    async with evicting(server):
+        for tick in range(149):
+            await asyncio.sleep(2)
+            for name in "ab":
+                server.patch(PODS, name, {"metadata": {"labels": {"tick": str(tick)}}}, namespace="shop")
+    assert sorted(attempts(server)) == ["a"] * 10 + ["b"]
