@@ -166,6 +166,8 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         help="validate a field of each object. For example, duration:spec.timeout reports the objects whose "
         "spec.timeout is not a valid duration. Can be repeated. All types are listed below",
     )
+    # An abbreviation of --check, which --chunk-size would make ambiguous.
+    command.add_argument("--ch", dest="check", action="append", type=lambda text: [text], help=argparse.SUPPRESS)
     command.add_argument(
         "--allow",
         action=_Allow,
@@ -214,6 +216,19 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         help="how long to wait for the API server to respond to one request, in seconds or as a duration such as 5m "
         "(default: %(default)g seconds)",
     )
+    command.add_argument(
+        "--chunk-size",
+        type=_chunk_size,
+        metavar="N",
+        help="list at most N objects per request. Lower it if lists time out or break off (default: 500)",
+    )
+
+
+def _chunk_size(text: str) -> int:
+    with suppress(ValueError):
+        if int(text) >= 1:
+            return int(text)
+    raise argparse.ArgumentTypeError(f"must be a positive integer, such as 100, not {text!r}")
 
 
 def _timeout(text: str) -> float:

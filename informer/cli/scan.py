@@ -95,7 +95,13 @@ async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) ->
 
     with reading(model, scope.resource) as reader:
         checks = [*scope.checks, look]
-        report = await scan(scope.source, checks=checks, decode=reader, request_timeout=options.request_timeout)
+        report = await scan(
+            scope.source,
+            checks=checks,
+            decode=reader,
+            request_timeout=options.request_timeout,
+            page_size=options.chunk_size,
+        )
     by = _checked_by(options)
     style = render.Style.of(sys.stdout)
     table = render.table(report, scope.resource, scope.where, style, by=by, hint=kubectl_hint(options))
@@ -111,7 +117,7 @@ async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) ->
 
 
 async def _name_unreadable(options: argparse.Namespace, scope: ScanScope, error: ApiError) -> int:
-    search = Search(scope.api, scope.resource, scope.namespace, options.request_timeout)
+    search = Search(scope.api, scope.resource, scope.namespace, options.request_timeout, options.chunk_size)
     await search.run(error)
     found = [one for _, one in sorted(search.found.items())]
     if not found:

@@ -73,6 +73,7 @@ class Search:
     _resource: Resource
     _namespace: str | None
     _request_timeout: float
+    _page_size: int | None = None
     found: dict[str, Unreadable] = Factory(dict)
     unfinished: str = ""
     _reads: int = 0
@@ -113,7 +114,7 @@ class Search:
     async def _compare_with(self, readable: Resource) -> None:
         token, count = "", 0
         while True:
-            page = await self._list(readable, token, _PAGE_SIZE)
+            page = await self._list(readable, token, self._page_size or _PAGE_SIZE)
             await self._narrow(readable, token, [item.key for item in page.items])
             token, count = page.continue_token, count + len(page.items)
             if not token:
@@ -159,7 +160,7 @@ class Search:
         If an error names no object, halve the page size. The search ends if a page of one object still fails that
         way.
         """
-        token, limit, last = "", _PAGE_SIZE, ""
+        token, limit, last = "", self._page_size or _PAGE_SIZE, ""
         while True:
             answer = await self._try_list(token, limit)
             if isinstance(answer, Page):

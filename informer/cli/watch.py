@@ -40,7 +40,8 @@ async def run(options: argparse.Namespace) -> int:
     """
     async with open_scope(options, verb="watch") as scope:
         lines = Lines(render.Style.of(sys.stdout), kubectl_hint(options))
-        return await _follow(scope, lines, options.seconds, InformerOptions(request_timeout=options.request_timeout))
+        settings = InformerOptions(request_timeout=options.request_timeout, page_size=options.chunk_size)
+        return await _follow(scope, lines, options.seconds, settings)
 
 
 async def _follow(scope: ScanScope, lines: Lines, seconds: float | None, options: InformerOptions) -> int:

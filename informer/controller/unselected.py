@@ -167,7 +167,13 @@ class _Tracker:
             connection = ConnectionStatus(asyncio.get_running_loop().time, deadline=math.inf)
             with suppress(_NoneLeftError):
                 await Reflector(
-                    source, self, connection=connection, recorder=Recorder(), limiter=limiter, name=name
+                    source,
+                    self,
+                    connection=connection,
+                    recorder=Recorder(),
+                    limiter=limiter,
+                    name=name,
+                    page_size=self.scope.page_size,
                 ).run()
             await self._wanted.wait()
 

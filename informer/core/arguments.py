@@ -70,6 +70,16 @@ def require_seconds(name: str, value: object, *, optional: bool = False) -> None
     raise wrong_type(name, value, "a number of seconds")
 
 
+def require_page_size(value: object) -> None:
+    """Raise `TypeError` or `ValueError` unless the argument `page_size` is a positive integer or None."""
+    if value is None:
+        return
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise wrong_type("page_size", value, "a positive integer or None")
+    if value < 1:
+        raise ValueError(f"page_size must be at least 1, or None for the default, not {value}")
+
+
 def _is_number(value: Any) -> bool:
     """Return whether a value can be converted to a float or compared with a number, which is all that some callers do."""
     if hasattr(value, "__float__"):

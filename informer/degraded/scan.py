@@ -11,7 +11,7 @@ from typing import Any, cast
 from attrs import evolve, frozen
 
 from informer.checks.field_checks import Check
-from informer.core.arguments import require_iterable, require_seconds
+from informer.core.arguments import require_iterable, require_page_size, require_seconds
 from informer.core.errors import AnswerTooLargeError, ApiError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -52,6 +52,7 @@ async def scan(
     model: type[Any] | None = None,
     decode: Callable[[KubeObject], object] | None = None,
     request_timeout: float = timeouts.REQUEST,
+    page_size: int | None = None,
 ) -> ScanReport:
     """List a resource once, validate every object, and report the invalid ones.
 
@@ -64,19 +65,23 @@ async def scan(
         model: A class that every object must be readable as, as for `InformerFactory.informer`.
         decode: An alternative to `model`: a function that raises for an invalid object.
         request_timeout: The number of seconds that the server may take for each page.
+        page_size: The maximum number of objects in a page, or None for 500. Lower it if a page takes longer than the
+            server or a proxy allows. If the list has to start again twice, because the server rejects a continue
+            token's version or repeats a page, the scan falls back to one list without a limit.
 
     Returns:
         The number of objects that were checked, and the invalid objects.
 
     Raises:
         TypeError: The source is a `DegradedListerWatcher`, a check or `decode` is a coroutine function, the model is
-            not supported, or both `model` and `decode` are given.
-        ValueError: `request_timeout` is less than a second, or the source is metadata-only and the model or a check
-            needs other fields.
+            not supported, both `model` and `decode` are given, or `page_size` is not an integer or None.
+        ValueError: `request_timeout` is less than a second, `page_size` is less than 1, or the source is metadata-only
+            and the model or a check needs other fields.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: The source failed.
     """
     require_seconds("request_timeout", request_timeout)
     require_iterable("checks", checks)
+    require_page_size(page_size)
     if not 1.0 <= request_timeout < math.inf:
         raise ValueError(f"request_timeout must be at least 1 second and finite, not {request_timeout!r}")
     checks = tuple(checks)
@@ -91,7 +96,7 @@ async def scan(
 
     for _ in range(2):
         try:
-            return await attempt(500)
+            return await attempt(page_size or 500)
         except ApiError as error:
             if not (error.expired or error.version_too_large or error.reason == "RepeatedPages"):
                 raise

@@ -220,13 +220,15 @@ class Diagnosis:
     doubts: Sequence[Finding]
 
 
-async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey], request_timeout: float) -> Diagnosis:
+async def diagnose(
+    source: ListerWatcher[KubeObject], surveys: Sequence[Survey], request_timeout: float, page_size: int | None = None
+) -> Diagnosis:
     """Search a resource. It is listed once, and a second time only if more objects are invalid than were recorded.
 
     Raises:
         ApiError: A LIST request failed.
     """
-    whole = await scan(source, checks=surveys, request_timeout=request_timeout)
+    whole = await scan(source, checks=surveys, request_timeout=request_timeout, page_size=page_size)
     for survey in surveys:
         survey.judge()
 
@@ -238,6 +240,7 @@ async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey],
             source if again else _Kept(source.resource, objects),
             checks=[lambda obj: [problem for survey in surveys for problem in survey.problems(obj, verdicts)]],
             request_timeout=request_timeout,
+            page_size=page_size,
         )
         return report.bad
 

@@ -426,14 +426,11 @@ async def test_internal_errors_restart_the_watch_with_backoff() -> None:
 # ---------------------------------------------------------------- which list
 
 
-@pytest.mark.upstream(
-    "reflector_test.go: WatchListPageSize",
-    verdict="different",
-    reason="the page size is no knob: always 500",
-)
-async def test_all_pages_use_the_same_limit() -> None:
-    """When a LIST is paginated, the informer should request every page with `limit=500`, and cache the objects of all
-    pages.
+@pytest.mark.upstream("reflector_test.go: WatchListPageSize", verdict="same")
+@pytest.mark.parametrize(("page_size", "limit"), [(None, "limit=500"), (4, "limit=4")])
+async def test_all_pages_use_the_same_limit(page_size: int | None, limit: str) -> None:
+    """When a LIST is paginated, the informer should request every page with the same limit, and cache the objects of
+    all pages.
     """
     letters = "abcdefghij"
     source = Scripted(
@@ -443,9 +440,9 @@ async def test_all_pages_use_the_same_limit() -> None:
             page("10", *pods(*letters[8:])),
         ]
     )
-    async with running_informer(source) as (informer, _):
+    async with running_informer(source, page_size=page_size) as (informer, _):
         assert names(informer) == [*letters]
-        assert source.asked[:3] == ["LIST rv= limit=500", "LIST limit=500 continue=C1", "LIST limit=500 continue=C2"]
+        assert source.asked[:3] == [f"LIST rv= {limit}", f"LIST {limit} continue=C1", f"LIST {limit} continue=C2"]
 
 
 @pytest.mark.upstream("reflector_test.go: NotPaginatingNotConsistentReads", verdict="same")

@@ -25,8 +25,8 @@ def named(key: str, **metadata: Any) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def managing(client: Any, *, elect: bool = False) -> AsyncIterator[Manager]:
-    options = InformerOptions(registry=CollectorRegistry())
+async def managing(client: Any, *, elect: bool = False, **settings: Any) -> AsyncIterator[Manager]:
+    options = InformerOptions(registry=CollectorRegistry(), **settings)
     fatal: list[str] = []
     async with client as api:
         manager = Manager(

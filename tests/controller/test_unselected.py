@@ -186,3 +186,12 @@ async def test_invalid_object_is_finalized_after_it_leaves_the_label_selector(se
         server.delete(WEBSITES, "w", namespace="a")
         await asyncio.sleep(5)
     assert (finalized, deleted, server.objects(WEBSITES)) == (["a/w"], [], [])
+
+
+async def test_list_without_the_selectors_uses_the_page_size(server: FakeApiServer) -> None:
+    """When the informer has a `page_size`, the list that looks for unselected objects should use it too."""
+    async with managing(server.api_client(), page_size=7) as manager:
+        informer = manager.factory.informer(WEBSITES, label_selector="ours")
+        manager.controller(informer, Calls()).finalizer(FINALIZER, Calls(), unselected=True)
+        await asyncio.sleep(2)
+    assert [request.query["limit"] for request in server.lists(WEBSITES)] == ["7", "7"]

@@ -1,0 +1,304 @@
+"""Lists whose pages take longer than the server allows, and `InformerOptions.page_size`."""
+
+import asyncio
+import random
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from attrs import asdict
+
+from informer import ApiError, InformerFactory, InformerOptions, ListOptions, Page, SharedInformer, scan
+from informer.errors import AnswerTooLargeError, InformerError, ItemTooLargeError
+from informer.testing import FakeApiServer, FakeListerWatcher, match
+from informer.testing.faults import Cut, Delay, Drip, DropEvents, End, NoAnswer, Together, status_answer
+from tests.support import TIMEOUT_CHECK, WIDGETS, good, obj
+
+HOUR = 3600
+LISTS = match("list")
+LATER_PAGES = match("list", when=lambda request: "continue" in request.query)
+GATEWAY_TIMEOUT = Together(Delay(60), status_answer(504, "Timeout", "the request timed out"))
+BROKEN = ApiError("the connection broke", reason="ConnectionError")
+
+
+@pytest.fixture
+async def server():
+    async with FakeApiServer([WIDGETS]) as running:
+        yield running
+
+
+@asynccontextmanager
+async def running(server, **options):
+    async with server.api_client() as api, InformerFactory(api, options=InformerOptions(**options)) as factory:
+        yield factory.informer(WIDGETS, checks=[TIMEOUT_CHECK])
+
+
+def create(server, numbers, size=0, timeout="1m"):
+    for number in numbers:
+        metadata = {"name": f"w{number:04}", "namespace": "ns"}
+        server.create(WIDGETS, {"metadata": metadata, "spec": {"timeout": timeout, "text": "x" * size}})
+
+
+def slow_link(most_bytes, seconds=60, end=End.RESET):
+    """Return a fault that sends `most_bytes` of a response in `seconds`, and then ends it."""
+    return Together(Drip(most_bytes / seconds, chunk=most_bytes // 5), Cut(after_bytes=most_bytes, then=end))
+
+
+def limits(server):
+    """Return the limit of each list's first request, or None if it had no limit."""
+    return [int(one.query.get("limit", 0)) or None for one in server.lists() if "continue" not in one.query]
+
+
+async def lose_an_event(server):
+    """Cause a relist that, unlike `relist()`, normally has no limit."""
+    await asyncio.sleep(30)
+    server.send_to_watches(b"{broken\n")
+    await asyncio.sleep(600)
+
+
+# ---------------------------------------------------------------- slow responses
+
+
+@pytest.mark.parametrize("end", End)
+async def test_slow_page_that_breaks_off_is_retried_with_fewer_objects(server, end):
+    """When a slow page is reset, is truncated or times out, the informer should sync after that one failure."""
+    create(server, range(520), size=1000)
+    server.faults.add(LISTS, slow_link(300_000, end=end), times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 520
+    first, second = limits(server)
+    assert first == 500
+    assert 100 < second < 150
+
+
+async def test_large_objects_on_a_later_page_never_cause_a_list_without_a_limit(server):
+    """When several lists in a row break off slowly on a later page, the informer should keep shrinking the pages."""
+    create(server, range(900))
+    create(server, range(900, 1000), size=10_000)
+    server.faults.add(LISTS, slow_link(300_000), times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 1000
+    assert len(limits(server)) > 2
+    assert None not in limits(server)
+
+
+async def test_collection_that_has_grown_is_relisted_in_pages(server):
+    """When a small collection has grown too large for one response, the informer should finish its relist in pages."""
+    server.faults.add(LISTS, slow_link(300_000), times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        create(server, range(520), size=1000)
+        await lose_an_event(server)
+        assert (informer.health.state, len(informer.lister)) == ("live", 520)
+    assert limits(server) == [500, None, pytest.approx(125, abs=25)]
+
+
+@pytest.mark.parametrize("seed", range(30))
+async def test_random_slow_lists_deliver_every_object(server, seed):
+    """When large pages always break off, the cache and the quarantine should together hold the server's objects after a
+    sync and after a relist, and a handler should see only real deletions.
+    """
+    rng = random.Random(seed)
+    count, size = rng.randint(50, 800), rng.randint(200, 3000)
+    first_large = rng.choice([0, rng.randrange(count)])
+    numbers = rng.sample(range(count), count)
+    invalid = set(rng.sample(numbers[3:], 5))
+    initial = rng.choice([5, count // 2, count])
+
+    def add(some):
+        for number in some:
+            padding = rng.randint(size // 2, size) if number >= first_large else 0
+            create(server, [number], padding, "1" if number in invalid else "1m")
+
+    def check(informer):
+        stored = {one["metadata"]["name"]: one for one in server.objects(WIDGETS)}
+        valid = {name: one for name, one in stored.items() if one["spec"]["timeout"] == "1m"}
+        assert {one.name: one.to_dict() for one in informer.lister.list()} == valid
+        assert {entry.name for entry in informer.lister.withheld()} == stored.keys() - valid.keys()
+
+    add(numbers[:initial])
+    link = slow_link(rng.randint(15, 150) * (size + 300), rng.uniform(15, 90), rng.choice([*End]))
+    server.faults.add(LISTS, link, times=None)
+    server.faults.add(match("watch"), DropEvents(), times=None)  # so that only the relist can find the changes
+    deleted = []
+    options = {"consistent_first_list": rng.random() < 0.5, "request_timeout": rng.choice([60, 120])}
+    async with running(server, **options) as informer, asyncio.timeout(4 * HOUR):
+        informer.add_handler(on_delete=lambda last: deleted.append(last.name))
+        await informer.wait_for_sync()
+        check(informer)
+        add(numbers[initial:])
+        gone = sorted(f"w{number:04}" for number in numbers[:2])
+        for name in gone:
+            server.delete(WIDGETS, name, namespace="ns")
+        await informer.relist()
+        await asyncio.sleep(1)
+        check(informer)
+    assert sorted(deleted) == gone
+    assert None not in limits(server)
+
+
+# ---------------------------------------------------------------- the size of the next pages
+
+
+class Scripted(FakeListerWatcher):
+    """A source whose pages are `(seconds, objects, end)`. The end is an error, a continue token or an empty string."""
+
+    def __init__(self, pages):
+        super().__init__(WIDGETS)
+        self.pages = pages
+        self.limits = []
+
+    async def list(self, options, /, *, on_item):
+        self.limits.append(options.limit)
+        seconds, objects, end = self.pages.pop(0)
+        await asyncio.sleep(seconds)
+        for number in range(objects):
+            on_item(good(obj(f"w{len(self.limits)}-{number}")))
+        if isinstance(end, Exception):
+            raise end
+        return Page([], (await super().list(ListOptions())).resource_version, end)
+
+
+async def limit_after(*pages, **options):
+    """Return the limit of the request that follows these pages."""
+    source = Scripted([*pages, (0, 0, "")])
+    async with SharedInformer(source, options=InformerOptions(**options)) as informer, asyncio.timeout(HOUR):
+        await informer.wait_for_sync()
+        while source.pages:
+            await informer.relist()
+    return source.limits[-1]
+
+
+@pytest.mark.parametrize(
+    ("page", "page_size", "expected"),
+    [
+        ((10.1, 271, BROKEN), None, 135),
+        ((9.9, 271, BROKEN), None, 500),
+        ((60, 0, BROKEN), None, 500),
+        ((60, 1, BROKEN), None, 10),
+        ((60, 1200, BROKEN), None, 500),
+        ((60, 80, BROKEN), 100, 40),
+        ((60, 2, BROKEN), 3, 3),
+        ((60, 80, ConnectionResetError()), None, 40),
+        ((60, 80, ItemTooLargeError("too large")), None, 500),
+        ((60, 80, InformerError("rejected")), None, 500),
+    ],
+)
+async def test_next_page_has_half_of_the_objects_that_arrived(page, page_size, expected):
+    """When a page breaks off after it delivered objects for more than 10 s, the next page should have half as many, but
+    at least 10, and no more than before.
+    """
+    assert await limit_after(page, page_size=page_size) == expected
+
+
+async def test_each_page_is_measured_separately():
+    """When a later page breaks off, the time and the objects of the earlier pages should not count."""
+    assert await limit_after((8, 100, "more"), (8, 80, BROKEN)) == 500
+    assert await limit_after((60, 100, "more"), (60, 80, BROKEN)) == 40
+
+
+@pytest.mark.parametrize("page_size", [None, 100])
+async def test_usual_size_returns_after_a_list_of_fast_pages(page_size):
+    """When every page of a complete list has taken less than a second, the next list should use the usual size."""
+    slow = (60, 80, BROKEN)
+    assert await limit_after(slow, slow, (0.9, 40, "more"), (0.9, 1, ""), page_size=page_size) == (page_size or 500)
+    assert await limit_after(slow, (1.1, 40, "more"), (0, 1, ""), page_size=page_size) == 40
+    assert await limit_after(slow, (0, 40, "more"), (0, 1, BROKEN), page_size=page_size) == 40
+
+
+async def test_fast_list_does_not_restore_a_size_that_was_too_large():
+    """When a page that was shrunk for its slowness has too many bytes, a fast list should not bring back a larger size."""
+    too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
+    assert await limit_after((60, 400, BROKEN), (60, 100, too_large), (0, 50, "")) == 50
+
+
+@pytest.mark.parametrize(
+    "outage",
+    [
+        status_answer(503, "ServiceUnavailable", "starting"),
+        GATEWAY_TIMEOUT,
+        NoAnswer(),
+        Cut(after_bytes=5000, then=End.DROP),
+        Cut(after_bytes=5000, then=End.CLOSE),
+        Cut(after_bytes=5000, then=End.STALL),
+        slow_link(5000, seconds=9, end=End.STALL),
+        slow_link(100),
+    ],
+    ids=["503", "504", "silence", "dropped", "truncated", "stalled", "stalled after 9 s", "slow without objects"],
+)
+@pytest.mark.parametrize(
+    ("count", "affected", "expected"),
+    [
+        (50, LISTS, [500, 500, 500, None, None, None]),
+        (550, LISTS, [500, 500, 500, 500, 500, 500]),
+        (550, LATER_PAGES, [500, 500, None, 500, 500, None]),
+    ],
+    ids=["only page", "first page", "later page"],
+)
+async def test_ordinary_outages_do_not_change_the_list_requests(server, outage, count, affected, expected):
+    """When a first list and a relist each fail twice without a slow response, the informer should send the same list
+    requests as release 0.9.5.
+    """
+    create(server, range(count))
+    server.faults.add(affected, outage, times=2)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        server.faults.add(affected, outage, times=2)
+        await lose_an_event(server)
+    assert limits(server) == expected
+    with_version = [one for one in server.lists() if one.query.get("resourceVersion")]
+    assert len(with_version) == (3 if count == 50 else 0)
+
+
+# ---------------------------------------------------------------- page_size
+
+
+@pytest.mark.parametrize("count", [50, 520])
+async def test_page_size_limits_the_first_list_and_relists(server, count):
+    """When any page of more than 300 objects gets a 504, an informer with `page_size=100` should never request one."""
+    create(server, range(count))
+    large = match("list", when=lambda request: int(request.query.get("limit", 1000)) > 300)
+    server.faults.add(large, GATEWAY_TIMEOUT, times=None)
+    async with running(server, page_size=100) as informer:
+        await informer.wait_for_sync(timeout=1)
+        await lose_an_event(server)
+        assert len(informer.lister) == count
+    assert limits(server) == [100, 100]
+
+
+async def test_page_size_keeps_a_first_list_from_the_watch_cache(server):
+    """When `page_size` is combined with `consistent_first_list=False`, only the first list should ask for version 0."""
+    async with running(server, page_size=100, consistent_first_list=False):
+        await lose_an_event(server)
+    assert [(one.query["resourceVersion"], one.query["limit"]) for one in server.lists()] == [("0", "100"), ("", "100")]
+
+
+@pytest.mark.parametrize("error", [BROKEN, ApiError("expired", status=410)])
+async def test_page_size_keeps_the_fallbacks_to_a_whole_list(error):
+    """When pagination fails twice between pages, the next list should have no limit even if `page_size` is set."""
+    assert await limit_after(*[(0, 5, "more"), (0, 0, error)] * 2, page_size=5) is None
+
+
+@pytest.mark.parametrize(
+    ("value", "error"), [(0, ValueError), (-1, ValueError), (100.0, TypeError), ("100", TypeError), (True, TypeError)]
+)
+async def test_page_size_must_be_a_positive_integer(value, error):
+    """When `page_size` is not a positive integer, the options and `scan` should raise an error that names it."""
+    with pytest.raises(error, match=r"^page_size must be"):
+        InformerOptions(page_size=value)
+    with pytest.raises(error, match=r"^page_size must be"):
+        await scan(FakeListerWatcher(WIDGETS), page_size=value)
+
+
+@pytest.mark.parametrize("double", [SimpleNamespace, Mock])
+async def test_double_of_the_options_needs_no_page_size(double):
+    """When a test's double of the options does not set `page_size`, the informer should use the default."""
+    options = double()
+    vars(options).update(asdict(InformerOptions(), filter=lambda option, _: option.name != "page_size"))
+    source = Scripted([(0, 1, "")])
+    async with SharedInformer(source, options=options) as informer:
+        await informer.wait_for_sync(timeout=1)
+    assert source.limits == [500]
