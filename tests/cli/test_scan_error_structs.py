@@ -207,3 +207,12 @@ async def test_keys_of_different_free_form_maps_are_only_possible_causes(server,
     second = "values.prometheus.scrapeInterval"
     specs = {"a": {first: "1d"}, "b": {second: "1d"}, "c": {first: "6h", second: "6h"}}
     assert await scan_specs(server, cli, specs) == (0, [], [f"a spec.{first}", f"b spec.{second}"])
+
+
+async def test_fields_of_a_free_form_list_item_are_only_possible_causes(server, cli):
+    """When an error names only `spec`, and two fields of a list item have its string, `scan` should confirm neither."""
+    server.create(CRDS, nodepools_crd(values=ANY))
+    items = {"a": {"timeout": "1d"}, "b": {"retention": "1d"}, "c": {"timeout": "6h", "retention": "6h"}}
+    specs = {name: {"values.jobs": [item]} for name, item in items.items()}
+    possible = ["a spec.values.jobs[0].timeout", "b spec.values.jobs[0].retention"]
+    assert await scan_specs(server, cli, specs) == (0, [], possible)
