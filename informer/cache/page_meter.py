@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 
-SLOW_PAGE_SECONDS = 10.0
-"""A page is slow if it still delivers objects this long after it was requested."""
+from informer.cache.pagination import SLOW_PAGE_SECONDS
 
 
 class PageMeter:
@@ -16,11 +15,11 @@ class PageMeter:
 
     Attributes:
         objects: The number of objects that the current page has delivered. The caller increments it.
-        longest_seconds: The longest time that a complete page has taken.
+        page_seconds: The time that each complete page has taken.
     """
 
     def __init__(self) -> None:
-        self.longest_seconds = 0.0
+        self.page_seconds: list[float] = []
         self._loop = asyncio.get_running_loop()
         self._begin_page()
 
@@ -31,7 +30,7 @@ class PageMeter:
 
     def on_page(self) -> None:
         """Record that the current page is complete, and begin to measure the next page."""
-        self.longest_seconds = max(self.longest_seconds, self._loop.time() - self._requested_at)
+        self.page_seconds.append(self._loop.time() - self._requested_at)
         self.stop()
         self._begin_page()
 

@@ -220,7 +220,7 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "--chunk-size",
         type=_chunk_size,
         metavar="N",
-        help="list at most N objects per request. Lower it if lists time out or break off (default: 500)",
+        help="list in pages of N objects. Lower it if lists time out or break off (default: 500)",
     )
 
 

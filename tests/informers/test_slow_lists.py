@@ -209,6 +209,15 @@ async def test_usual_size_returns_after_a_list_of_fast_pages(page_size):
     assert await limit_after(slow, (0, 40, "more"), (0, 1, BROKEN), page_size=page_size) == 40
 
 
+async def test_usual_size_returns_if_small_pages_outlast_their_token():
+    """When a continue token expires after the pages have shrunk, the list should start again with the usual size,
+    unless its pages were still slow.
+    """
+    slow, expired = (11, 5, BROKEN), (0, 0, ApiError("expired", status=410))
+    assert await limit_after(slow, (11, 10, "more"), (1.2, 10, "still more"), expired) == 500
+    assert await limit_after(slow, (30, 10, "more"), (1.2, 10, "still more"), expired) == 10
+
+
 async def test_fast_list_does_not_restore_a_size_that_was_too_large():
     """When a page that was shrunk for its slowness has too many bytes, a fast list should not bring back a larger size."""
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
@@ -270,10 +279,16 @@ async def test_page_size_limits_the_first_list_and_relists(server, count):
 
 
 async def test_page_size_keeps_a_first_list_from_the_watch_cache(server):
-    """When `page_size` is combined with `consistent_first_list=False`, only the first list should ask for version 0."""
-    async with running(server, page_size=100, consistent_first_list=False):
+    """When `page_size` is combined with `consistent_first_list=False`, only the first list should ask for version 0,
+    also if it is repeated because of `max_bad`.
+    """
+    create(server, [0], timeout="1")
+    async with running(server, page_size=100, consistent_first_list=False, max_bad=0):
+        await asyncio.sleep(0.5)
+        server.delete(WIDGETS, "w0000", namespace="ns")
         await lose_an_event(server)
-    assert [(one.query["resourceVersion"], one.query["limit"]) for one in server.lists()] == [("0", "100"), ("", "100")]
+    assert [one.query["resourceVersion"] for one in server.lists()] == ["0", "0", ""]
+    assert limits(server) == [100, 100, 100]
 
 
 @pytest.mark.parametrize("error", [BROKEN, ApiError("expired", status=410)])
