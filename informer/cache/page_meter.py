@@ -11,7 +11,8 @@ from informer.cache.pagination import SLOW_PAGE_SECONDS
 class PageMeter:
     """Measures the pages of one list. Create it just before the first request, and call `stop` when the list ends.
 
-    A timer records how many objects have arrived in time, which is cheaper than reading the clock for every object.
+    A timer records how many objects have arrived "in time", which means within `SLOW_PAGE_SECONDS` of the request. That
+    is cheaper than reading the clock for every object.
 
     Attributes:
         objects: The number of objects that the current page has delivered. The caller increments it.

@@ -66,8 +66,8 @@ async def scan(
         decode: An alternative to `model`: a function that raises for an invalid object.
         request_timeout: The number of seconds that the server may take for each page.
         page_size: The maximum number of objects in a page, or None for 500. Lower it if a page takes longer than the
-            server or a proxy allows. If pagination fails twice, for example because continue tokens expire, the scan
-            falls back to one list without a limit.
+            server or a proxy allows, because a page that times out or breaks off fails the scan. If the list has to
+            start again twice, for example because continue tokens expire, the third attempt has no limit.
 
     Returns:
         The number of objects that were checked, and the invalid objects.
