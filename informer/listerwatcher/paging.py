@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Generic, TypeVar, cast
 
 from attrs import Factory, define, evolve
@@ -46,7 +46,7 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
 
 async def pages(
     source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T], *, name: str = ""
-) -> AsyncIterator[Page[T]]:
+) -> AsyncGenerator[Page[T], None]:
     """Fetch all pages of a list, starting at `options`, and yield each page after passing its items to `on_item`.
 
     Raises:

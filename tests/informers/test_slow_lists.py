@@ -1,6 +1,7 @@
 """Lists whose pages take longer than the server allows, and `InformerOptions.page_size`."""
 
 import asyncio
+import logging
 import random
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -20,6 +21,7 @@ LISTS = match("list")
 LATER_PAGES = match("list", when=lambda request: "continue" in request.query)
 GATEWAY_TIMEOUT = Together(Delay(60), status_answer(504, "Timeout", "the request timed out"))
 BROKEN = ApiError("the connection broke", reason="ConnectionError")
+EXPIRED = ApiError("expired", status=410)
 
 
 @pytest.fixture
@@ -96,10 +98,10 @@ async def test_collection_that_has_grown_is_relisted_in_pages(server):
     assert limits(server) == [500, None, pytest.approx(125, abs=25)]
 
 
-@pytest.mark.parametrize("seed", range(30))
-async def test_random_slow_lists_deliver_every_object(server, seed):
-    """When large pages always break off, the cache and the quarantine should together hold the server's objects after a
-    sync and after a relist, and a handler should see only real deletions.
+@pytest.mark.parametrize(("seed", "recovers"), [(seed, seed >= 30) for seed in range(42)])
+async def test_random_slow_lists_deliver_every_object(server, seed, recovers):
+    """When large pages break off, always or until the link recovers, the cache and the quarantine should together hold
+    the server's objects after a sync and after a relist, and a handler should see only real deletions.
     """
     rng = random.Random(seed)
     count, size = rng.randint(50, 800), rng.randint(200, 3000)
@@ -121,7 +123,7 @@ async def test_random_slow_lists_deliver_every_object(server, seed):
 
     add(numbers[:initial])
     link = slow_link(rng.randint(15, 150) * (size + 300), rng.uniform(15, 90), rng.choice([*End]))
-    server.faults.add(LISTS, link, times=None)
+    server.faults.add(LISTS, link, times=rng.randint(1, 3) if recovers else None)
     server.faults.add(match("watch"), DropEvents(), times=None)  # so that only the relist can find the changes
     deleted = []
     options = {"consistent_first_list": rng.random() < 0.5, "request_timeout": rng.choice([60, 120])}
@@ -136,8 +138,105 @@ async def test_random_slow_lists_deliver_every_object(server, seed):
         await informer.relist()
         await asyncio.sleep(1)
         check(informer)
+        if recovers:
+            await informer.relist()
+            assert limits(server)[-1] == 500
     assert sorted(deleted) == gone
     assert None not in limits(server)
+
+
+# ---------------------------------------------------------------- links that recover
+
+
+async def test_one_bad_response_costs_one_small_page(server, caplog):
+    """When one slow response breaks off on a good link, the informer should request one small page, and then start again
+    with the usual size, without a second failure or backoff.
+    """
+    caplog.set_level(logging.INFO, "informer.reflector")
+    create(server, range(1200))
+    server.faults.add(LISTS, Together(Delay(0.4), slow_link(5000, seconds=15)), times=1)
+    server.faults.add(LISTS, Delay(0.4), times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert (informer.health.state, len(informer.lister)) == ("live", 1200)
+    assert [int(one.query["limit"]) for one in server.lists()] == [500, pytest.approx(15, abs=5), 500, 500, 500]
+    assert [one.levelname for one in caplog.records if "listing again from the start" in one.message] == ["INFO"]
+    assert "the server answers again after 1 failure" in caplog.text
+    _, small_page, restart, *_ = server.lists()
+    assert restart.time - small_page.time == pytest.approx(0.4, abs=0.1)
+
+
+async def test_later_pages_that_break_off_at_any_size_cause_a_list_without_a_limit(server):
+    """When every page after the first is slow and breaks off, however small it is, the informer should sync with a list
+    without a limit.
+    """
+    create(server, range(600), size=1000)
+    server.faults.add(LATER_PAGES, slow_link(8000, seconds=15), times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 600
+    assert limits(server) == [500, 10, 500, 10, 10, None]
+
+
+@pytest.mark.parametrize("seconds", [15, 60])
+async def test_link_that_is_always_slow_never_retries_the_usual_size(server, seconds):
+    """When a link stays slow and the objects are alike, the informer should keep its smaller pages, also in a relist."""
+    create(server, range(520), size=1000)
+    server.faults.add(LISTS, slow_link(300_000, seconds), times=None)
+    async with running(server) as informer, asyncio.timeout(HOUR):
+        await informer.wait_for_sync()
+        await informer.relist()
+    first, shrunken, relist = limits(server)
+    assert (first, shrunken, relist) == (500, pytest.approx(125, abs=25), shrunken)
+
+
+async def test_small_objects_before_large_ones_cost_one_more_attempt(server):
+    """When a link stays slow but the first page has small objects, the informer should retry the usual size once, and
+    not again in later relists.
+    """
+    create(server, range(500))
+    create(server, range(500, 1000), size=10_000)
+    server.faults.add(LISTS, Drip(30_000, chunk=30_000), times=None)
+    async with running(server, request_timeout=20) as informer, asyncio.timeout(HOUR):
+        await informer.wait_for_sync()
+        await informer.relist()
+        await informer.relist()
+        assert len(informer.lister) == 1000
+    shrunken = limits(server)[1]
+    assert shrunken < 100
+    assert limits(server) == [500, shrunken, 500, shrunken, shrunken, shrunken]
+
+
+class NumberedPages(FakeListerWatcher):
+    """A source whose continue token is a page number, and whose first response is slow and breaks off."""
+
+    def __init__(self, count):
+        super().__init__(WIDGETS)
+        self.listed = [good(obj(f"w{number:04}")) for number in range(count)]
+        self.requests = []
+
+    async def list(self, options, /, *, on_item):
+        number = int(options.continue_token or 0)
+        self.requests.append((number, options.limit))
+        start, end = number * options.limit, (number + 1) * options.limit
+        if len(self.requests) == 1:
+            await asyncio.sleep(15)
+            for item in self.listed[:40]:
+                on_item(item)
+            raise BROKEN
+        version = (await super().list(ListOptions())).resource_version
+        return Page(self.listed[start:end], version, str(number + 1) if end < len(self.listed) else "")
+
+
+async def test_source_with_numbered_pages_loses_no_object():
+    """When the usual size returns for a source whose continue token is a page number, the informer should start from the
+    first page, because a larger limit in the middle of a list would skip objects.
+    """
+    source = NumberedPages(1200)
+    async with SharedInformer(source) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 1200
+    assert source.requests == [(0, 500), (0, 20), (0, 500), (1, 500), (2, 500)]
 
 
 # ---------------------------------------------------------------- the size of the next pages
@@ -204,16 +303,52 @@ async def test_each_page_is_measured_separately():
 async def test_usual_size_returns_after_a_list_of_fast_pages(page_size):
     """When every page of a complete list has taken less than a second, the next list should use the usual size."""
     slow = (60, 80, BROKEN)
-    assert await limit_after(slow, slow, (0.9, 40, "more"), (0.9, 1, ""), page_size=page_size) == (page_size or 500)
-    assert await limit_after(slow, (1.1, 40, "more"), (0, 1, ""), page_size=page_size) == 40
-    assert await limit_after(slow, (0, 40, "more"), (0, 1, BROKEN), page_size=page_size) == 40
+    shrunk = [slow, (0, 40, "more"), slow]  # the usual size has been retried, so no further restart follows
+    assert await limit_after(*shrunk, (0.9, 40, "more"), (0.9, 1, ""), page_size=page_size) == (page_size or 500)
+    assert await limit_after(*shrunk, (1.1, 40, "more"), (0, 1, ""), page_size=page_size) == 40
+    assert await limit_after(*shrunk, (0, 40, "more"), (0, 1, BROKEN), page_size=page_size) == 40
+
+
+@pytest.mark.parametrize("page_size", [None, 100])
+async def test_only_a_quick_first_page_of_several_restarts_the_list(page_size):
+    """When the first of several shrunken pages takes less than 5 s, the list should start again with the usual size. A
+    slower first page, a quick later page and a quick only page should not have that effect.
+    """
+    slow = (60, 80, BROKEN)
+    assert await limit_after(slow, (4.9, 40, "more"), page_size=page_size) == (page_size or 500)
+    assert await limit_after(slow, (5.1, 40, "more"), page_size=page_size) == 40
+    assert await limit_after(slow, (5.1, 40, "more"), (0, 40, "still more"), page_size=page_size) == 40
+    assert await limit_after(slow, (2, 30, ""), page_size=page_size) == 40
+
+
+async def test_restart_is_repeated_only_after_a_list_with_the_usual_size():
+    """When the usual size has been retried, it should be retried again only after a list has ended with that size."""
+    slow, quick, last = (60, 80, BROKEN), (2, 40, "more"), (2, 1, "")
+    assert await limit_after(slow, quick, slow, quick) == 40
+    assert await limit_after(slow, quick, slow, last, quick) == 40
+    assert await limit_after(slow, quick, last, slow, quick) == 500
+
+
+async def test_restart_does_not_count_towards_a_list_without_a_limit():
+    """When a list starts again with the usual size, that should count neither as an expired token nor as a first page."""
+    slow, quick = (60, 80, BROKEN), (2, 40, "more")
+    expiry, later_failure = [quick, (0, 0, EXPIRED)], [quick, (0, 0, BROKEN)]
+    assert await limit_after(slow, quick, *expiry) == 500
+    assert await limit_after(slow, quick, *expiry, *expiry) is None
+    assert await limit_after(slow, quick, (0, 0, BROKEN), *later_failure) == 500
+
+
+async def test_list_without_a_limit_is_never_restarted():
+    """When a source paginates the list without a limit that follows two failures, the informer should finish that list."""
+    later_failure = [(6, 40, "more"), (0, 0, BROKEN)]
+    assert await limit_after((60, 80, BROKEN), *later_failure, *later_failure, (0, 40, "more")) is None
 
 
 async def test_usual_size_returns_if_small_pages_outlast_their_token():
     """When a continue token expires after the pages have shrunk, the list should start again with the usual size,
     unless its pages were still slow.
     """
-    slow, expired = (11, 5, BROKEN), (0, 0, ApiError("expired", status=410))
+    slow, expired = (11, 5, BROKEN), (0, 0, EXPIRED)
     assert await limit_after(slow, (11, 10, "more"), (1.2, 10, "still more"), expired) == 500
     assert await limit_after(slow, (30, 10, "more"), (1.2, 10, "still more"), expired) == 10
 
@@ -291,7 +426,7 @@ async def test_page_size_keeps_a_first_list_from_the_watch_cache(server):
     assert limits(server) == [100, 100, 100]
 
 
-@pytest.mark.parametrize("error", [BROKEN, ApiError("expired", status=410)])
+@pytest.mark.parametrize("error", [BROKEN, EXPIRED])
 async def test_page_size_keeps_the_fallbacks_to_a_whole_list(error):
     """When pagination fails twice between pages, the next list should have no limit even if `page_size` is set."""
     assert await limit_after(*[(0, 5, "more"), (0, 0, error)] * 2, page_size=5) is None
