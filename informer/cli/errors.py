@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from informer.core.errors import ApiError
 from informer.core.problems import excerpt
+from informer.listerwatcher.storage_errors import is_storage_error
 
 _LONGEST = 1000
 
@@ -35,3 +36,12 @@ def explain(error: ApiError, server: str) -> str:
     if error.reason == "UnreadableAnswer":
         return f"{one_line(error)}; is {server} really a Kubernetes API server, and no proxy or login page?"
     return answer
+
+
+def chunk_size_advice(error: ApiError) -> str:
+    """Return advice to append to the error of one of `scan`'s lists, or "" if smaller pages would not help."""
+    if error.version_too_large or is_storage_error(error):  # These can have the status 504, whatever the page size.
+        return ""
+    if error.status == 504 or error._page_broke_off:  # noqa: SLF001 - not for users
+        return "; if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
+    return ""

@@ -2,6 +2,8 @@
 
 import pytest
 
+from informer.testing import match
+from informer.testing.faults import Answer, Cut, End, NoAnswer, status_answer
 from tests.cli.conftest import CRDS, NODEPOOLS, nodepools_crd, pool
 from tests.cli.test_scan_error import LIST, TEXT
 from tests.cli.test_unreadable import NOT_CONVERTED, NOT_DECRYPTED, choke_on, fill, named
@@ -10,6 +12,9 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 
 CHECK = "duration:spec.nodeDrainTimeout"
 ERROR = f'{LIST}time: missing unit in duration "1"'
+GATEWAY_TIMEOUT = status_answer(504, "Timeout", "the request timed out")
+ADVICE = "; if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
+both_modes = pytest.mark.parametrize("mode", [["--check", CHECK], ["--error", ERROR]], ids=["check", "error"])
 
 
 @pytest.fixture
@@ -46,6 +51,75 @@ async def test_search_for_unreadable_objects_lists_in_chunks(server, cli, messag
     choke_on(server, [key], message)
     found = await cli("scan", str(NODEPOOLS), "-A", "--chunk-size", "20", "-o", "json")
     assert (named(found.out), max(limits(server))) == ([key], 20)
+
+
+@pytest.mark.usefixtures("pools")
+@both_modes
+@pytest.mark.parametrize(
+    ("fault", "old_ending"),
+    [
+        (Cut(after_bytes=5000, then=End.RESET), "the network, and --context"),
+        (Cut(after_bytes=5000, then=End.DROP), "the network, and --context"),
+        (Cut(after_bytes=5000, then=End.STALL), "the network, and --context"),
+        (Cut(after_bytes=5000, then=End.CLOSE), "no proxy or login page?"),
+        (Cut(after_bytes=5, then=End.CLOSE), "no proxy or login page?"),
+        (GATEWAY_TIMEOUT, "the network, and --context"),
+        (Answer(504, "<html>Gateway Time-out</html>", content_type="text/html"), "the network, and --context"),
+    ],
+    ids=["reset", "dropped", "stalled", "truncated", "truncated in a string", "504", "504 of a proxy"],
+)
+async def test_scan_names_chunk_size_if_a_list_breaks_off_or_gets_a_504(server, cli, mode, fault, old_ending):
+    """When a list breaks off or gets a 504, `scan` should add `--chunk-size` to its usual advice."""
+    server.faults.add(match("list", NODEPOOLS), fault, times=None)
+    assert (await cli("scan", "nodepools", "-A", *mode)).error.endswith(old_ending + ADVICE)
+
+
+@pytest.mark.usefixtures("pools")
+@both_modes
+@pytest.mark.parametrize(
+    "fault",
+    [
+        NoAnswer(),
+        status_answer(403, "Forbidden", "forbidden"),
+        status_answer(502, "BadGateway", "no upstream"),
+        status_answer(503, "ServiceUnavailable", "starting"),
+        status_answer(504, "Timeout", "Too large resource version: 9, current: 5"),
+        status_answer(504, "Timeout", NOT_CONVERTED + "no"),
+        Answer(200, "<html>Log in</html>", content_type="text/html"),
+        Answer(200, {"kind": "Pod"}),
+    ],
+    ids=["silence", "403", "502", "503", "version too large", "conversion", "login page", "no list"],
+)
+async def test_other_failures_of_a_list_do_not_name_chunk_size(server, cli, mode, fault):
+    """When a list fails in a way that does not point to the size of its pages, `scan` should not name `--chunk-size`."""
+    server.faults.add(match("list", NODEPOOLS), fault, times=None)
+    assert "--chunk-size" not in (await cli("scan", "nodepools", "-A", *mode)).error
+
+
+@both_modes
+@pytest.mark.parametrize("fault", [GATEWAY_TIMEOUT, Cut(after_bytes=5)], ids=["504", "reset"])
+async def test_failed_discovery_does_not_name_chunk_size(server, cli, mode, fault):
+    """When a request other than a list breaks off or gets a 504, `scan` should not name `--chunk-size`."""
+    server.faults.add(match(), fault, times=None)
+    assert "--chunk-size" not in (await cli("scan", "nodepools", "-A", *mode)).error
+    assert not server.lists()
+
+
+async def test_drain_does_not_name_chunk_size(server, cli):
+    """When a list of `drain` gets a 504, the error should not name `--chunk-size`, which that command ignores."""
+    server.faults.add(match("list"), GATEWAY_TIMEOUT, times=None)
+    error = (await cli("drain", "-l", "pool=blue")).error
+    assert "504" in error
+    assert "--chunk-size" not in error
+
+
+async def test_search_for_unreadable_objects_names_chunk_size(server, cli):
+    """When a list of the search for an unreadable object gets a 504, `scan` should name `--chunk-size`."""
+    server.faults.add(match("list"), status_answer(500, "InternalError", NOT_CONVERTED + "no"), times=1)
+    server.faults.add(match("list"), GATEWAY_TIMEOUT, times=None)
+    error = (await cli("scan", str(NODEPOOLS), "-A")).error
+    assert "the search ended at 504" in error
+    assert error.endswith(ADVICE)
 
 
 @pytest.mark.usefixtures("pools")
