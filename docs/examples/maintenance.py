@@ -7,6 +7,9 @@ nodes, except those that someone else had already cordoned. A node with an unman
 or an `emptyDir` volume is not drained, and the log says why. Each node's timeout starts
 just before the first attempt to evict its pods.
 
+Deleting a Maintenance does not interrupt a running call of `evict_node`, which can
+still evict all pods of its node. The nodes are uncordoned after those calls have ended.
+
 A second Maintenance that selects the node does not restart its timeout. To try again
 after a timeout, raise `drainTimeout` above the elapsed time in every Maintenance that
 selects the node. Alternatively, delete them all, and create a new one once the operator
