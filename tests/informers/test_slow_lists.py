@@ -207,6 +207,31 @@ async def test_small_objects_before_large_ones_cost_one_more_attempt(server):
     assert limits(server) == [500, shrunken, 500, shrunken, shrunken, shrunken]
 
 
+@pytest.mark.parametrize("failure", [GATEWAY_TIMEOUT, slow_link(50_000, seconds=8)], ids=["504", "cut after 8 s"])
+@pytest.mark.parametrize(
+    ("on_first_page", "attempts"),
+    [(True, [500, 500, 500]), (False, [500, 500, None])],
+    ids=["first page", "later page"],
+)
+async def test_shrunken_size_returns_if_the_usual_size_keeps_failing(server, failure, on_first_page, attempts):
+    """When the usual size is retried, and then always fails in a way that shrinks nothing, the informer should return to
+    the small pages that had worked.
+    """
+
+    def fails(request):
+        if "limit" not in request.query:
+            return True
+        return int(request.query["limit"]) > 100 and (on_first_page or "continue" in request.query)
+
+    create(server, range(1000))
+    server.faults.add(LISTS, slow_link(5000, seconds=15), times=1)
+    server.faults.add(match("list", when=fails), failure, times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 1000
+    assert limits(server) == [500, 10, *attempts, 10]
+
+
 class NumberedPages(FakeListerWatcher):
     """A source whose continue token is a page number, and whose first response is slow and breaks off."""
 
