@@ -8,7 +8,8 @@ or an `emptyDir` volume is not drained, and the log says why. Each node's timeou
 just before the first attempt to evict its pods.
 
 Deleting a Maintenance does not interrupt a running call of `evict_node`, which can
-still evict all pods of its node. The nodes are uncordoned after those calls have ended.
+still evict all pods of its node. The nodes are uncordoned only after all running
+calls have ended.
 
 A second Maintenance that selects the node does not restart its timeout. To try again
 after a timeout, raise `drainTimeout` above the elapsed time in every Maintenance that

@@ -6,6 +6,7 @@ from informer.core.errors import ApiError
 from informer.core.problems import excerpt
 from informer.listerwatcher.storage_errors import is_storage_error
 
+CHUNK_SIZE_ADVICE = "if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
 _LONGEST = 1000
 
 
@@ -38,10 +39,17 @@ def explain(error: ApiError, server: str) -> str:
     return answer
 
 
-def chunk_size_advice(error: ApiError) -> str:
-    """Return advice to append to the error of one of `scan`'s lists, or "" if smaller pages would not help."""
-    if error.version_too_large or is_storage_error(error):  # These can have the status 504, whatever the page size.
-        return ""
-    if error.status == 504 or error._page_broke_off:  # noqa: SLF001 - not for users
-        return "; if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
-    return ""
+def explain_list(error: ApiError, server: str) -> str:
+    """Format the error of one of `scan`'s lists as `explain` does, and name `--chunk-size` if that flag may help."""
+    message = explain(error, server)
+    if not may_need_smaller_pages(error):
+        return message
+    separator = " " if message.endswith("?") else "; "
+    return f"{message}{separator}{CHUNK_SIZE_ADVICE}"
+
+
+def may_need_smaller_pages(error: ApiError) -> bool:
+    """Return whether a list broke off, or got a 504 that has no other known cause."""
+    if error.version_too_large or is_storage_error(error):
+        return False
+    return error.status == 504 or error._page_broke_off  # noqa: SLF001 - not for users

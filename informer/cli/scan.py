@@ -14,7 +14,7 @@ from informer.checks.crd_schema import open_places, version_schema
 from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
 from informer.cli.checks import fetch_crd
-from informer.cli.errors import CommandError, chunk_size_advice, explain, one_line
+from informer.cli.errors import CommandError, explain_list, one_line
 from informer.cli.model import find_model, reading
 from informer.cli.target import ScanScope, kubectl_hint, open_scope, print_report
 from informer.cli.unreadable import Search
@@ -47,7 +47,7 @@ async def run(options: argparse.Namespace) -> int:
             return await _scan(options, scope, model)
         except ApiError as error:
             if not is_storage_error(error):
-                raise CommandError(explain(error, scope.cluster) + chunk_size_advice(error)) from None
+                raise CommandError(explain_list(error, scope.cluster)) from None
             return await _name_unreadable(options, scope, error)
 
 

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 
 from attrs import Factory, define, evolve, frozen
 
-from informer.cli.errors import chunk_size_advice, one_line
+from informer.cli.errors import CHUNK_SIZE_ADVICE, may_need_smaller_pages, one_line
 from informer.client.discovery import Discovery
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
@@ -204,8 +204,8 @@ class Search:
             try:
                 return await source.list(options)
             except ApiError as error:
-                if advice := chunk_size_advice(error):
-                    raise _GaveUpError(f"the search ended at {one_line(error)}{advice}") from None
+                if may_need_smaller_pages(error):
+                    raise _GaveUpError(f"the search ended at {one_line(error)}; {CHUNK_SIZE_ADVICE}") from None
                 # During its first half minute, the stalled watch cache rejects every continue token as too new, so
                 # retry.
                 busy = error.status == 429 and not storage_errors.is_storage_error(error)

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 CHECK = "duration:spec.nodeDrainTimeout"
 ERROR = f'{LIST}time: missing unit in duration "1"'
 GATEWAY_TIMEOUT = status_answer(504, "Timeout", "the request timed out")
-ADVICE = "; if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
+ADVICE = "if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"
 both_modes = pytest.mark.parametrize("mode", [["--check", CHECK], ["--error", ERROR]], ids=["check", "error"])
 
 
@@ -58,13 +58,13 @@ async def test_search_for_unreadable_objects_lists_in_chunks(server, cli, messag
 @pytest.mark.parametrize(
     ("fault", "old_ending"),
     [
-        (Cut(after_bytes=5000, then=End.RESET), "the network, and --context"),
-        (Cut(after_bytes=5000, then=End.DROP), "the network, and --context"),
-        (Cut(after_bytes=5000, then=End.STALL), "the network, and --context"),
-        (Cut(after_bytes=5000, then=End.CLOSE), "no proxy or login page?"),
-        (Cut(after_bytes=5, then=End.CLOSE), "no proxy or login page?"),
-        (GATEWAY_TIMEOUT, "the network, and --context"),
-        (Answer(504, "<html>Gateway Time-out</html>", content_type="text/html"), "the network, and --context"),
+        (Cut(after_bytes=5000, then=End.RESET), "the network, and --context; "),
+        (Cut(after_bytes=5000, then=End.DROP), "the network, and --context; "),
+        (Cut(after_bytes=5000, then=End.STALL), "the network, and --context; "),
+        (Cut(after_bytes=5000, then=End.CLOSE), "no proxy or login page? "),
+        (Cut(after_bytes=5, then=End.CLOSE), "no proxy or login page? "),
+        (GATEWAY_TIMEOUT, "the network, and --context; "),
+        (Answer(504, "<html>Gateway Time-out</html>", content_type="text/html"), "the network, and --context; "),
     ],
     ids=["reset", "dropped", "stalled", "truncated", "truncated in a string", "504", "504 of a proxy"],
 )
