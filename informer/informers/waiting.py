@@ -73,7 +73,9 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
         async with asyncio.timeout(timeout):
             await cache.wait(lambda: cache.readable or cache.ended or (refused() and not cache.synced))
     except TimeoutError:
-        raise SyncError(f"{scope.sync_error_text()} (waited {timeout:g} s)") from scope.last_error
+        # On a busy event loop, the sync can complete after the timeout has fired, but before this task resumes.
+        text = f"{scope.name} is synced, but the sync completed too late" if cache.readable else scope.sync_error_text()
+        raise SyncError(f"{text} (waited {timeout:g} s)") from scope.last_error
     index_abandoned = cache.ended and not cache.readable  # a stopped informer never finishes building an index
     if not cache.synced or index_abandoned:
         raise SyncError(scope.sync_error_text()) from scope.last_error

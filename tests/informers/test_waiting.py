@@ -11,11 +11,15 @@ from informer import (
     ApiError,
     ApiListerWatcher,
     InformerError,
+    InformerFactory,
+    InformerOptions,
     KubeObject,
+    Page,
     SharedInformer,
     SyncError,
 )
-from informer.testing import FakeApiServer, FakeListerWatcher
+from informer.testing import FakeApiServer, FakeListerWatcher, match
+from informer.testing.faults import Cut, Drip, End, NoAnswer
 from tests.informers.failing import CONNECTION_REFUSED, FORBIDDEN, HOUR, WAITS, assert_no_leaked_tasks
 from tests.support import WIDGETS, degraded, source
 
@@ -91,6 +95,76 @@ async def test_sync_timeout_says_that_the_server_has_not_responded():
     async with SharedInformer(Silent(WIDGETS)) as informer:
         with pytest.raises(SyncError, match="no answer from the server yet"):
             await informer.wait_for_sync(timeout=5)
+
+
+async def sync_errors(fault, **options) -> list[str]:
+    """Return the errors of an informer's and its factory's `wait_for_sync` if all lists and watches have this fault."""
+    errors = []
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        for number in range(100):
+            server.create(WIDGETS, {"metadata": {"name": f"w{number}", "namespace": "ns"}})
+        for verb in ("list", "watch"):
+            server.faults.add(match(verb), fault, times=None)
+        async with InformerFactory(api, options=InformerOptions(**options)) as factory:
+            for waiter in (factory.informer(WIDGETS), factory):
+                with pytest.raises(SyncError) as caught:
+                    await waiter.wait_for_sync(timeout=3)
+                errors.append(str(caught.value))
+    return errors
+
+
+@pytest.mark.parametrize("options", [{}, {"page_size": 10}, {"initial_list": "stream"}], ids=str)
+async def test_sync_timeout_says_that_the_first_list_is_incomplete(options):
+    """When `wait_for_sync` times out after objects of the first list have arrived, it should not blame a silent server."""
+    errors = await sync_errors(Drip(1000, chunk=1000), **options)
+    assert errors == [f"{WIDGETS} is not synced: the first list is incomplete (waited 3 s)"] * 2
+
+
+async def test_empty_page_counts_as_part_of_the_first_list():
+    """When `wait_for_sync` times out after only an empty page, as with a selector, it should call the list incomplete."""
+
+    class Sparse(FakeListerWatcher):
+        async def list(self, options, /):
+            await asyncio.sleep(HOUR if options.continue_token else 0)
+            return Page([], "1", "more")
+
+    async with SharedInformer(Sparse(WIDGETS)) as informer:
+        with pytest.raises(SyncError, match="the first list is incomplete"):
+            await informer.wait_for_sync(timeout=5)
+
+
+@pytest.mark.parametrize(
+    ("fault", "initial_list", "words"),
+    [
+        (NoAnswer(), "list", "no answer from the server yet"),
+        (NoAnswer(), "stream", "no answer from the server yet"),
+        (Cut(after_bytes=5000, then=End.DROP), "list", "ConnectionError"),
+    ],
+    ids=["silent list", "silent stream", "broken list"],
+)
+async def test_sync_timeout_still_names_silence_or_a_failed_request(fault, initial_list, words):
+    """When the server is silent, or a list fails after its first objects, the timeout should name that cause."""
+    for error in await sync_errors(fault, initial_list=initial_list):
+        assert error.startswith(f"{WIDGETS} is not synced: {words}")
+
+
+async def test_sync_timeout_says_that_the_sync_completed_too_late():
+    """When the sync completes after the timeout has fired, but before the waiting task resumes, the error should say
+    that, and not blame an index.
+    """
+    released = asyncio.Event()
+
+    class Late(FakeListerWatcher):
+        async def list(self, options, /):
+            await released.wait()
+            return Page([], "1")
+
+    async with SharedInformer(Late(WIDGETS)) as informer:
+        # As on a busy event loop, both timers fire in one iteration. The list then resumes before the waiting task.
+        asyncio.get_running_loop().call_later(5 - 1e-10, released.set)
+        with pytest.raises(SyncError) as caught:
+            await informer.wait_for_sync(timeout=5)
+    assert str(caught.value) == f"{WIDGETS} is synced, but the sync completed too late (waited 5 s)"
 
 
 async def test_sync_error_names_status_verb_and_resource():
