@@ -77,18 +77,34 @@ async def test_scan_names_chunk_size_if_a_list_breaks_off_or_gets_a_504(server, 
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(
+    ("fault", "old_ending"),
+    [
+        (NoAnswer(End.DROP), "the network, and --context; "),
+        (NoAnswer(End.RESET), "the network, and --context; "),
+        (NoAnswer(), "the network, and --context; "),
+        (Answer(200, "<html>Log in</html>", content_type="text/html"), "no proxy or login page? "),
+        (Answer(200, {"kind": "Pod"}), "no proxy or login page? "),
+    ],
+    ids=["closed", "reset", "silence", "login page", "no list"],
+)
+async def test_scan_names_chunk_size_if_a_list_never_begins(server, cli, mode, fault, old_ending):
+    """When a list gets no response, or one that is not a list, `scan` should add `--chunk-size` to its usual advice."""
+    server.faults.add(match("list", NODEPOOLS), fault, times=None)
+    assert (await cli("scan", "nodepools", "-A", *mode)).error.endswith(old_ending + ADVICE)
+
+
+@pytest.mark.usefixtures("pools")
+@both_modes
+@pytest.mark.parametrize(
     "fault",
     [
-        NoAnswer(),
         status_answer(403, "Forbidden", "forbidden"),
         status_answer(502, "BadGateway", "no upstream"),
         status_answer(503, "ServiceUnavailable", "starting"),
         status_answer(504, "Timeout", "Too large resource version: 9, current: 5"),
         status_answer(504, "Timeout", NOT_CONVERTED + "no"),
-        Answer(200, "<html>Log in</html>", content_type="text/html"),
-        Answer(200, {"kind": "Pod"}),
     ],
-    ids=["silence", "403", "502", "503", "version too large", "conversion", "login page", "no list"],
+    ids=["403", "502", "503", "version too large", "conversion"],
 )
 async def test_other_failures_of_a_list_do_not_name_chunk_size(server, cli, mode, fault):
     """When a list fails in a way that does not point to the size of its pages, `scan` should not name `--chunk-size`."""
@@ -113,12 +129,13 @@ async def test_drain_does_not_name_chunk_size(server, cli):
     assert "--chunk-size" not in error
 
 
-async def test_search_for_unreadable_objects_names_chunk_size(server, cli):
-    """When a list of the search for an unreadable object gets a 504, `scan` should name `--chunk-size`."""
+@pytest.mark.parametrize(("fault", "cause"), [(GATEWAY_TIMEOUT, "504"), (NoAnswer(End.DROP), "ConnectionError")])
+async def test_search_for_unreadable_objects_names_chunk_size(server, cli, fault, cause):
+    """When a list of the search for an unreadable object gets a 504 or no response, `scan` should name `--chunk-size`."""
     server.faults.add(match("list"), status_answer(500, "InternalError", NOT_CONVERTED + "no"), times=1)
-    server.faults.add(match("list"), GATEWAY_TIMEOUT, times=None)
+    server.faults.add(match("list"), fault, times=None)
     error = (await cli("scan", str(NODEPOOLS), "-A")).error
-    assert "the search ended at 504" in error
+    assert f"the search ended at {cause}" in error
     assert error.endswith(ADVICE)
 
 
