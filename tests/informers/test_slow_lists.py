@@ -22,6 +22,7 @@ LATER_PAGES = match("list", when=lambda request: "continue" in request.query)
 GATEWAY_TIMEOUT = Together(Delay(60), status_answer(504, "Timeout", "the request timed out"))
 BROKEN = ApiError("the connection broke", reason="ConnectionError")
 EXPIRED = ApiError("expired", status=410)
+UNAVAILABLE = ApiError("starting", status=503)
 
 
 @pytest.fixture
@@ -232,6 +233,25 @@ async def test_shrunken_size_returns_if_the_usual_size_keeps_failing(server, fai
     assert limits(server) == [500, 10, *attempts, 10]
 
 
+async def test_shrunken_size_returns_if_a_size_in_between_keeps_failing(server):
+    """When the usual size is retried, shrinks in two steps, and then always gets a 504, the informer should return to
+    the small pages that had worked.
+    """
+
+    def larger_than(size):
+        return match("list", when=lambda request: int(request.query.get("limit", 1000)) > size)
+
+    create(server, range(600), size=1000)
+    server.faults.add(LISTS, slow_link(5000, seconds=15), times=1)
+    server.faults.add(larger_than(300), slow_link(500_000), times=None)
+    server.faults.add(larger_than(150), slow_link(240_000), times=None)
+    server.faults.add(larger_than(10), GATEWAY_TIMEOUT, times=None)
+    async with running(server) as informer:
+        await informer.wait_for_sync(timeout=HOUR)
+        assert len(informer.lister) == 600
+    assert limits(server) == [500, 10, 500, pytest.approx(200, abs=20), pytest.approx(100, abs=10), 10]
+
+
 class NumberedPages(FakeListerWatcher):
     """A source whose continue token is a page number, and whose first response is slow and breaks off."""
 
@@ -352,6 +372,51 @@ async def test_restart_is_repeated_only_after_a_list_with_the_usual_size():
     assert await limit_after(slow, quick, slow, quick) == 40
     assert await limit_after(slow, quick, slow, last, quick) == 40
     assert await limit_after(slow, quick, last, slow, quick) == 500
+
+
+RESTART_FROM_10 = [(60, 20, BROKEN), (2, 10, "more")]
+OUTAGE = (0, 0, UNAVAILABLE)
+OVERSIZED = (0, 0, AnswerTooLargeError("too large", reason="AnswerTooLarge"))
+OUTLASTED_TOKEN = [(2, 10, "more"), (0, 0, EXPIRED)]
+
+
+@pytest.mark.parametrize(
+    ("failures", "expected"),
+    [
+        ([(60, 400, BROKEN), OUTAGE], 200),
+        ([(60, 400, BROKEN), OUTAGE, OUTAGE], 10),
+        ([(60, 400, BROKEN), (60, 180, BROKEN), (60, 80, BROKEN)], 10),
+        ([OVERSIZED, OUTAGE, OUTAGE], 10),
+        ([OUTAGE, OUTAGE, OUTAGE, *OUTLASTED_TOKEN], 500),
+        ([OUTAGE, OUTAGE, OUTAGE, *OUTLASTED_TOKEN, OUTAGE], 10),
+        ([OUTAGE, OUTAGE, OVERSIZED, OUTAGE], 10),
+    ],
+    ids=["second", "third", "three steps", "oversized first", "expiry", "fourth after expiry", "fourth at 125"],
+)
+async def test_shrunken_size_returns_from_the_third_failure_on(failures, expected):
+    """When lists with any larger size fail after a restart, the shrunken size should return at the third failure, and
+    at later ones.
+    """
+    assert await limit_after(*RESTART_FROM_10, *failures) == expected
+
+
+@pytest.mark.parametrize("earlier_failures", [0, 1, 2])
+async def test_oversized_page_after_a_restart_quarters_its_own_size(earlier_failures):
+    """When a page of 500 is oversized after a restart, the usual size should become 125, even at the third failure."""
+    pages = [*RESTART_FROM_10, *[OUTAGE] * earlier_failures, OVERSIZED]
+    assert await limit_after(*pages) == 125
+    assert await limit_after(*pages, (0, 1, "")) == 125
+
+
+async def test_shrunken_size_that_outlasts_its_token_does_not_return_forever():
+    """When the shrunken size has returned and outlasted its token, and the usual size then breaks off, the informer
+    should try the size in between. It should return to the shrunken size only if that fails too.
+    """
+    slow = (60, 400, BROKEN)
+    pages = [*RESTART_FROM_10, slow, OUTAGE, OUTAGE, *OUTLASTED_TOKEN, slow]
+    assert await limit_after(*pages) == 200
+    assert await limit_after(*pages, (60, 180, BROKEN)) == 90
+    assert await limit_after(*pages, OUTAGE) == 10
 
 
 async def test_restart_does_not_count_towards_a_list_without_a_limit():
