@@ -54,6 +54,17 @@ async def test_example_quarantines_pools_and_logs_the_documented_line(
     assert known_bad.startswith("ERROR NodePool clusters/pool-b cannot be read and is withheld: its key is among")
 
 
+async def test_example_checks_both_durations(capsys, monkeypatch, tmp_path):
+    """When a NodePool has `nodeVolumeDetachTimeout: "1d"`, the README's example program should quarantine it."""
+    async with FakeApiServer([NODEPOOLS]) as server:
+        monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
+        for name, timeout in (("day", "1d"), ("hours", "24h")):
+            spec = {"nodeDrainTimeout": "10m", "nodeVolumeDetachTimeout": timeout}
+            server.create(NODEPOOLS, {"metadata": {"name": name, "namespace": "clusters"}, "spec": spec})
+        await program("main")["main"]()
+    assert capsys.readouterr().out.splitlines() == ["valid: ['hours']", "quarantined: ['day']"]
+
+
 def test_degraded_mode_page_quotes_the_readmes_log_line() -> None:
     """When docs/degraded-mode.md and the README both show the error that is logged for an invalid object, the two pages
     should show the same text.

@@ -42,7 +42,9 @@ class NodeProgress:
         unconfirmed: The terminating pods on an unreachable node whose grace period has ended. No kubelet has
             confirmed that they stopped, so they may still be running.
         dry_run: Whether this is the result of a dry run, which changes nothing.
-        requeue: When to call `Drainer.step` again, unless `wake` is called first. It is ignored in comparisons.
+        requeue: When to call `Drainer.step` again, unless `wake` is called first. `Requeue.DONE` does not mean that the
+            node is drained, because a drain that has failed at its deadline reports it too. A finalizer must therefore
+            check `failed` before it returns this value. It is ignored in comparisons.
         volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
             stopped waiting for them.
         detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.

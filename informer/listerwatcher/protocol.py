@@ -198,6 +198,9 @@ class ListerWatcher(Protocol[T_co]):
     async def list(self, options: ListOptions, /) -> Page[T_co]:
         """Fetch one page of a list.
 
+        The caller can abandon a list after any page, so do not hold a lock until the last page. A request without a
+        continue token must start from the beginning. A source that resumes from its own cursor silently loses objects.
+
         Args:
             options: The version, page size, continue token and timeout of the request.
 

@@ -327,6 +327,32 @@ async def test_old_and_new_target_are_reconciled_when_a_reference_changes(
     assert "the function that names the keys for configmaps.v1 shop/broken failed" in caplog.text
 
 
+async def test_mapping_receives_only_valid_states(server: FakeApiServer) -> None:
+    """When a watched object is created invalid, or is deleted without having been valid, the mapping function should not
+    be called. It should be called for the object's repair, and with the last valid state when the object breaks again.
+    """
+    seen = []
+
+    def used_by(obj: KubeObject) -> list[str]:
+        seen.append((obj.name, obj["data"]["ttl"]))
+        return []
+
+    def setup(manager: Any, controller: Any) -> None:
+        controller.watches(manager.factory.informer(CONFIG_MAPS, checks=[checks.duration("data.ttl")]), used_by)
+
+    async with operating(server, Runs(), setup):
+        for name in ("deleted", "repaired"):
+            server.create(CONFIG_MAPS, {"metadata": {"name": name, "namespace": "shop"}, "data": {"ttl": "1"}})
+        await asyncio.sleep(5)
+        server.delete(CONFIG_MAPS, "deleted", namespace="shop")
+        await asyncio.sleep(5)
+        assert seen == []
+        for count, ttl in enumerate(("1m", "2"), 1):
+            server.patch(CONFIG_MAPS, "repaired", {"data": {"ttl": ttl}}, namespace="shop")
+            await asyncio.sleep(5)
+            assert seen == [("repaired", "1m")] * count
+
+
 async def test_mapping_that_reads_an_unsynced_cache_logs_no_error(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -15,13 +15,14 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError, EvictionThrottle, NodeProgress, cordon, drain, uncordon
+from eviction import Deadline, DrainError, EvictionThrottle, NodeProgress, cordon, drain, uncordon
 from informer import InformerOptions, Resource
 from informer.controller import Manager
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS
 from tests.clients import CLIENTS
+from tests.docs.finalizing import FINALIZER, draining_finalizer
 from tests.docs.pages import DOCS, page, tables
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import NODES, PODS, Pool, record
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
@@ -270,6 +271,45 @@ async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
         await manager.stop()
     assert await pool.pods(node) == {}
     assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 2
+
+
+@pytest.mark.parametrize("kind", ["protected", "skipped"])
+async def test_documented_guard_keeps_a_node_that_is_not_drained(pool: Pool, kind: str) -> None:
+    """When a finalizer's strict drain has failed at its deadline, the guard from docs/eviction.md should keep the Node
+    until someone removes the pod.
+    """
+    (node,) = await pool.nodes(1)
+    await pool.app("db", 1, stops_after="never", terminationGracePeriodSeconds=1)
+    (pod,) = await pool.pods(node)
+    if kind == "protected":
+        await pool.budget("db", 0)
+    deadline = Deadline()
+    api = await pool.cluster.api_client()
+
+    async def next_step_is(wanted) -> None:
+        count = len(steps)
+
+        async def reached() -> bool:
+            return any(map(wanted, steps[count:]))
+
+        await pool.cluster.kubectl("annotate", "node", node, "--overwrite", f"example.test/step={count}")
+        await wait_until(reached)
+
+    async def node_is_deleted() -> bool:
+        return not await pool.cluster.kubectl("get", "node", node, "--ignore-not-found")
+
+    async with draining_finalizer(api, node, lambda: deadline, skip_wait_for_delete_timeout=1) as steps:
+        await pool.cluster.kubectl("delete", "node", node, "--wait=false")
+        await next_step_is(lambda step: pod in (step.blocked if kind == "protected" else step.skipped))
+        deadline = Deadline(0)
+        for _ in range(2):  # a second step shows that the first has kept the finalizer
+            await next_step_is(lambda step: step.failed and step.requeue.delay is None)
+        assert steps[-1].timed_out == (kind == "protected")
+        assert FINALIZER in (await pool.cluster.get(NODES, node))["metadata"]["finalizers"]
+        assert await pool.pods(node) == {pod: node}
+        await pool.cluster.kubectl("delete", "pod", "--all", "-n", pool.namespace, "--force")
+        await wait_until(node_is_deleted)
+        assert any(step.done for step in steps)
 
 
 async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None:
