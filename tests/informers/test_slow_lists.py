@@ -419,6 +419,14 @@ async def test_shrunken_size_that_outlasts_its_token_does_not_return_forever():
     assert await limit_after(*pages, OUTAGE) == 10
 
 
+async def test_size_that_has_completed_a_list_survives_later_outages():
+    """When a list has completed with a size between the shrunken and the usual one, failed relists should keep it."""
+    synced = [*RESTART_FROM_10, (60, 400, BROKEN), (2, 1, "")]
+    assert await limit_after(*synced, *[OUTAGE, (2, 1, "")] * 4) == 200
+    assert await limit_after(*synced, *[OUTAGE] * 4) == 200
+    assert await limit_after(*synced, *OUTLASTED_TOKEN, OUTAGE, OUTAGE) == 200
+
+
 async def test_restart_does_not_count_towards_a_list_without_a_limit():
     """When a list starts again with the usual size, that should count neither as an expired token nor as a first page."""
     slow, quick = (60, 80, BROKEN), (2, 40, "more")
