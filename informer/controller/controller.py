@@ -144,9 +144,10 @@ class Controller(Runner, Generic[M]):
         """Reconcile the objects that `keys` returns whenever an object of another informer is created, changed or
         deleted.
 
-        `keys` receives only valid states. It is not called for an object that is created invalid, or that is deleted
-        without ever having been valid in this process. The repair of a quarantined object does call it. If a status
-        must tell a missing object from an invalid one, requeue the reconcile in both cases.
+        `keys` receives only valid states. It is called when a valid object is quarantined, and when a quarantined
+        object is repaired. It is not called for an object that is created invalid, or that is deleted without ever
+        having been valid in this process. If a status must tell a missing object from an invalid one, return a requeue
+        while the object is missing or quarantined.
 
         Args:
             informer: The informer of the other objects.
