@@ -69,6 +69,13 @@ def test_common_mistake_is_reported_with_its_fix(call, message):
         call()
 
 
+@pytest.mark.parametrize("wrapper", [SharedInformer, DegradedListerWatcher])
+def test_source_without_a_resource_is_told_what_it_lacks(wrapper):
+    """When a source has `list` and `watch` but no `resource`, the error should name the missing attribute."""
+    with pytest.raises(TypeError, match=r"^source must be a ListerWatcher, such as .* a source needs a `resource`"):
+        wrapper(SimpleNamespace(list=AsyncMock(), watch=Mock()))
+
+
 @pytest.mark.parametrize("field", ["metadata", "stringData"])
 async def test_malformed_field_of_a_body_is_named_without_its_value(context, field):
     """When `context.apply` is given a Secret whose `metadata` or `stringData` is not a dict, the error should name the

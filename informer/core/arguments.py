@@ -32,8 +32,17 @@ def wrong_type(name: str, value: object, expected: str) -> TypeError:
 
 def require_member(name: str, value: object, member: str, expected: str) -> None:
     """Raise `TypeError` unless the argument has a member that the expected type has."""
-    if not hasattr(type(value), member) and not hasattr(value, member):  # asking the class first runs no property
+    if not _has_member(value, member):
         raise wrong_type(name, value, expected)
+
+
+def require_source(value: object) -> None:
+    """Raise `TypeError` unless the argument `source` has the `resource` of a `ListerWatcher`."""
+    if not _has_member(value, "resource"):
+        raise TypeError(
+            f"source must be a ListerWatcher, such as ApiListerWatcher(api, resource), not {type(value).__name__};"
+            " a source needs a `resource` attribute as well as list() and watch()"
+        )
 
 
 def require_string(name: str, value: object) -> None:
@@ -78,6 +87,10 @@ def require_page_size(value: object) -> None:
         raise wrong_type("page_size", value, "a positive integer or None")
     if value < 1:
         raise ValueError(f"page_size must be at least 1, or None for the default, not {value}")
+
+
+def _has_member(value: object, member: str) -> bool:
+    return hasattr(type(value), member) or hasattr(value, member)  # asking the class first runs no property
 
 
 def _is_number(value: Any) -> bool:
