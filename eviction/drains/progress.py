@@ -44,7 +44,8 @@ class NodeProgress:
         dry_run: Whether this is the result of a dry run, which changes nothing.
         requeue: When to call `Drainer.step` again, unless `wake` is called first. `Requeue.DONE` does not mean that the
             node is drained, because a drain that has failed at its deadline reports it too. A finalizer must therefore
-            check `failed` before it returns this value. It is ignored in comparisons.
+            retry instead of returning this value while `failed` is true and the Node exists. A missing Node is `failed`
+            too, and does not prove that its pods have stopped. This attribute is ignored in comparisons.
         volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
             stopped waiting for them.
         detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.

@@ -14,19 +14,23 @@ FINALIZER = "example.test/drain"
 
 
 @asynccontextmanager
-async def draining_finalizer(api, node, deadline, guard=GUARD, **options):
-    """Run the operator for one node, and yield a list that grows with the result of each step."""
-    steps = []
+async def draining_finalizer(api, key, deadline, guard=GUARD, resource=NODES, **options):
+    """Run the operator for one object, and yield a list that grows with the result of each step.
 
-    async def finalize(obj, _context):
+    The object is a Node, or stands for a machine whose Node has the same name.
+    """
+    steps = []
+    names = {"NODES": NODES, "RetryError": RetryError}
+    exec(f"async def finish(progress, context):\n    {guard}\n    return progress.requeue", names)
+
+    async def finalize(obj, context):
         progress = await drainer.step(obj.name, deadline=deadline())
         steps.append(progress)
-        exec(guard, {"progress": progress, "RetryError": RetryError})
-        return progress.requeue
+        return await names["finish"](progress, context)
 
     async with managing(nullcontext(api)) as manager:
-        nodes = manager.factory.informer(NODES, field_selector=f"metadata.name={node}")
-        controller = manager.controller(nodes, Calls()).finalizer(FINALIZER, finalize)
+        objects = manager.factory.informer(resource, field_selector=f"metadata.name={key.rpartition('/')[2]}")
+        controller = manager.controller(objects, Calls()).finalizer(FINALIZER, finalize)
         drainer = Drainer(manager.factory, wake=controller.add, strict=True, **options)
-        await nodes.wait_until(node, lambda obj: obj and FINALIZER in obj.metadata.finalizers, timeout=60)
+        await objects.wait_until(key, lambda obj: obj and FINALIZER in obj.metadata.finalizers, timeout=60)
         yield steps

@@ -5,12 +5,17 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from eviction import Deadline
+from informer import Resource
 from informer.resources import NODES
+from informer.testing import FakeApiServer
+from informer.testing.eviction import BUDGETS, PODS
 from tests.docs.finalizing import GUARD, draining_finalizer
 from tests.eviction.drains.observing import in_seconds
 from tests.eviction.drains.simulation import Simulation
 
 DEADLINE_SECONDS = 120
+MACHINES = Resource("example.test", "v1", "machines", kind="Machine")
 
 
 @pytest.fixture
@@ -64,3 +69,22 @@ async def test_node_is_deleted_with_its_pod_without_the_guard(server, kind, guar
     pod = add_pod(server, kind)
     async with past_the_deadline(server, guard):
         assert (server.objects(NODES), server.on("n0")) == ([], [pod])
+
+
+@pytest.mark.parametrize("has_node", [False, True], ids=["never joined", "deleted"])
+async def test_guard_releases_a_machine_without_a_node(has_node):
+    """When a machine is deleted after its deadline, the guard should keep it only while its undrained Node exists, and
+    that Node should not be cordoned.
+    """
+    async with FakeApiServer([MACHINES, NODES, PODS, BUDGETS]) as server, server.api_client() as api:
+        server.create(MACHINES, {"metadata": {"name": "n0", "namespace": "pool"}})
+        if has_node:
+            node = server.create(NODES, {"metadata": {"name": "n0"}})
+        async with draining_finalizer(api, "pool/n0", lambda: Deadline(0), resource=MACHINES):
+            server.delete(MACHINES, "n0", namespace="pool")
+            if has_node:
+                await asyncio.sleep(600)
+                assert (len(server.objects(MACHINES)), server.objects(NODES)) == (1, [node])
+                server.delete(NODES, "n0")
+            await asyncio.sleep(31)
+            assert server.objects(MACHINES) == []

@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry
 from eviction import Deadline, DrainError, EvictionThrottle, NodeProgress, cordon, drain, uncordon
 from informer import InformerOptions, Resource
 from informer.controller import Manager
+from informer.resources import CONFIG_MAPS
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS
 from tests.clients import CLIENTS
 from tests.docs.finalizing import FINALIZER, draining_finalizer
@@ -310,6 +311,16 @@ async def test_documented_guard_keeps_a_node_that_is_not_drained(pool: Pool, kin
         await pool.cluster.kubectl("delete", "pod", "--all", "-n", pool.namespace, "--force")
         await wait_until(node_is_deleted)
         assert any(step.done for step in steps)
+
+
+async def test_documented_guard_releases_a_machine_without_a_node(pool: Pool) -> None:
+    """When a finalizer drains a Node that does not exist, the guard from docs/eviction.md should let it finish."""
+    name = pool.namespace
+    await pool.cluster.create(CONFIG_MAPS, {"metadata": {"name": name, "namespace": name}})
+    api = await pool.cluster.api_client()
+    async with draining_finalizer(api, f"{name}/{name}", Deadline, resource=CONFIG_MAPS) as steps:
+        await pool.cluster.kubectl("delete", "configmap", name, "-n", name, f"--timeout={GIVE_UP_SECONDS}s")
+    assert (steps[-1].failed, steps[-1].problem) == (True, "the node does not exist")
 
 
 async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None:
