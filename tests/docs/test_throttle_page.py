@@ -289,3 +289,15 @@ def test_own_client_resumes_after_a_refusal_that_names_no_pdb():
             return [(rejected, BLOCKED) for rejected, _ in super().evict(node)]
 
     assert Nameless(opens_at=3).run() == [0, 3]
+
+
+def test_permit_that_is_never_returned_delays_the_retries():
+    """When a loop only tests its permit, it should get a new one every 120 s."""
+    clock = Mock(return_value=0)
+    throttle = EvictionThrottle(clock=clock)
+    attempts = []
+    for second in range(300):
+        clock.return_value = second
+        if throttle.acquire("node"):
+            attempts.append(second)
+    assert attempts == [0, 120, 240]

@@ -1,6 +1,8 @@
-"""What the page on typed objects says about shared instances, and about null and absent lists."""
+"""What the pages on typed objects say about shared instances, null and absent lists, and validators."""
 
 from __future__ import annotations
+
+from dataclasses import dataclass
 
 import attrs
 import pytest
@@ -10,7 +12,7 @@ from informer.models.reader import UnfitError
 from informer.testing import FakeApiServer
 from tests.controller.operating import WEBSITES
 from tests.docs.pages import page
-from tests.models.reading import read
+from tests.models.reading import problems, read
 
 
 def test_null_and_absent_lists_are_read_as_documented() -> None:
@@ -46,3 +48,19 @@ async def test_lister_shares_its_instances() -> None:
         await factory.wait_for_sync(timeout=10)
         lister["shop/a"].spec["size"] = 2
         assert lister["shop/a"].spec == {"size": 2}
+
+
+@dataclass
+class Volume:
+    persistent: bool = False
+    storage: str = ""
+
+    def __post_init__(self):
+        if self.persistent and not self.storage:
+            raise ValueError("storage is required")
+
+
+def test_validator_of_two_fields_blames_the_one_whose_default_is_valid() -> None:
+    """When `persistent` requires `storage`, which is missing, the error should name `persistent`, as documented."""
+    (problem,) = problems(Volume, {"persistent": True})
+    assert problem.path == ("persistent",)

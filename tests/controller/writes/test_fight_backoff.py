@@ -380,3 +380,19 @@ async def test_write_undone_less_than_once_a_minute_logs_no_warning(server, capl
             server.delete(CONFIG_MAPS, "c", namespace="shop")
             await asyncio.sleep(61)
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+
+
+@pytest.mark.parametrize(("fight_backoff", "seconds"), [(True, 60), (False, 5)])
+async def test_alternating_phases_count_as_a_fight(server, fight_backoff, seconds):
+    """When each poll writes two phases in turn, polling should slow to once a minute unless `fight_backoff` is off."""
+    times = []
+
+    async def poll(_, context):
+        times.append(now())
+        for phase in ("Checking", "Ready"):
+            await context.patch_status({"phase": phase})
+        return Requeue.after(5)
+
+    async with operating(server, poll, changed=lambda site: site.metadata.generation, fight_backoff=fight_backoff):
+        await asyncio.sleep(600)
+    assert times[-1] - times[-2] == pytest.approx(seconds, rel=0.1)
