@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import subprocess
 import uuid
 from collections.abc import AsyncIterator, Iterator
@@ -194,9 +195,13 @@ def narrow(name: str) -> tuple[dict[str, Any], dict[str, Any]]:
 
 async def hold(client: Any, resource: Resource) -> Any:
     """Ask for a LIST that no socket's buffers hold, and read nothing of it: the server is busy with it meanwhile."""
-    return await send(
+    response = await send(
         client, "GET", resource.path(), query={}, headers={"Accept-Encoding": "identity"}, timeout=GIVE_UP_SECONDS
     )
+    if response.status == 200:
+        # Linux can grow a receive buffer to 32 MiB. The whole response would fit, and the server would be free again.
+        response.connection.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
+    return response
 
 
 async def test_rate_limited_lists_delay_only_new_informers(cluster: Cluster) -> None:
