@@ -1,5 +1,9 @@
 """An operator that drains and deletes the nodes of a NodePool that is scaled to zero.
 
+It needs the NodePools and their nodes in one cluster. Do not run it on a management
+cluster, such as HyperShift's, where it would switch off that cluster's own nodes if
+they have the pool's label. Use `machines.py` there.
+
 It switches a machine off only after a strict drain has finished. A timeout forces
 nothing: the node gets a Warning event, the annotation `example.test/drain` says what
 remains, and the drain continues. If a drain cannot finish, as on an unreachable node

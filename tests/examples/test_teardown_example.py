@@ -7,10 +7,12 @@ import runpy
 import signal
 import sys
 from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 
 from eviction import Requeue
+from informer import ConfigError, connect
 from informer.testing import FakeApiServer, now
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.docs.scenes import Change, Example
@@ -108,6 +110,49 @@ async def test_pass_without_a_requeue_causes_no_hot_loop() -> None:
         async with running(program.run(api, "default", set())):
             await asyncio.sleep(25)
     assert not results
+
+
+@pytest.mark.parametrize("is_hosted", [True, False])
+async def test_only_the_chosen_cluster_is_drained(tmp_path, monkeypatch, caplog, is_hosted) -> None:
+    """When both clusters have a node of the pool, it should drain only the hosted cluster if it gets that kubeconfig, and
+    otherwise the NodePools' cluster, with one login for each cluster that it uses.
+    """
+    monkeypatch.setattr("informer.connect", logins := Mock(wraps=connect))
+    resources = [NODEPOOLS, NODES, PODS]
+    async with FakeApiServer(resources) as management, FakeApiServer(resources) as hosted:
+        for server in (management, hosted):
+            FakeEvictions(server)
+            add_pool(server, "blue", "0s", terminating=server is management)
+        monkeypatch.setenv("KUBECONFIG", str(management.kubeconfig(tmp_path / "management")))
+        more = [str(hosted.kubeconfig(tmp_path / "hosted"))] if is_hosted else []
+        async with running(example("teardown").main("default", set(), *more)):
+            await asyncio.sleep(5)
+    drained, other = (hosted, management) if is_hosted else (management, hosted)
+    assert (drained.objects(PODS), logins.call_count) == ([], 1 + is_hosted)
+    assert not {request.plural for request in other.requests} & {"nodes", "pods"}
+    assert "no node has the label" not in caplog.text
+
+
+async def test_cluster_without_labelled_nodes_is_reported(caplog) -> None:
+    """When no node has the pool label, as in a management cluster, it should warn once, and name the flag."""
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        server.create(NODES, {"metadata": {"name": "control-plane"}})
+        async with running(example("teardown").run(api, "default", set())):
+            await asyncio.sleep(60)
+    assert caplog.messages == ["no node has the label hypershift.openshift.io/nodePool; check --hosted-kubeconfig"]
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("path", ["", "missing"])
+def test_unusable_hosted_kubeconfig_has_no_fallback(tmp_path, monkeypatch, path) -> None:
+    """When `--hosted-kubeconfig` is empty or names no file, it should fail without a request to the management cluster."""
+    monkeypatch.setattr("logging.basicConfig", Mock())
+    monkeypatch.setattr(sys, "argv", ["teardown.py", "default", "--hosted-kubeconfig", path, "default/excluded"])
+    with FakeApiServer([NODEPOOLS, NODES, PODS]) as management:
+        monkeypatch.setenv("KUBECONFIG", str(management.kubeconfig(tmp_path / "management")))
+        with pytest.raises(ConfigError, match="there is no kubeconfig at"):
+            runpy.run_path(str(EXAMPLES / "teardown.py"), run_name="__main__")
+        assert not management.requests
 
 
 @pytest.mark.long
