@@ -1,21 +1,23 @@
-"""The warning in docs/eviction.md about a finalizer that returns `progress.requeue`."""
+"""What the manual says about finalizers that drain or evict."""
 
 import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
 
-from eviction import Deadline
-from informer import Resource
+from eviction import Deadline, Requeue
+from informer import IncompleteError, InformerFactory, checks
 from informer.resources import NODES
 from informer.testing import FakeApiServer
 from informer.testing.eviction import BUDGETS, PODS
-from tests.docs.finalizing import GUARD, draining_finalizer
+from tests.controller.managing import Calls, managing
+from tests.docs.finalizing import FINALIZER, draining_finalizer
+from tests.docs.pages import program
 from tests.eviction.drains.observing import in_seconds
 from tests.eviction.drains.simulation import Simulation
+from tests.examples.machines_operator import MACHINES, add_machine
 
 DEADLINE_SECONDS = 120
-MACHINES = Resource("example.test", "v1", "machines", kind="Machine")
 
 
 @pytest.fixture
@@ -35,12 +37,11 @@ def add_pod(server, kind):
 
 
 @asynccontextmanager
-async def past_the_deadline(server, guard):
+async def ten_minutes_after_deletion(server, deadline=None, retry_if=""):
     """Delete the node, and yield the last step's result ten minutes later."""
-    deadline = in_seconds(DEADLINE_SECONDS)
     async with (
         server.api_client() as api,
-        draining_finalizer(api, "n0", lambda: deadline, guard, skip_wait_for_delete_timeout=1) as steps,
+        draining_finalizer(api, "n0", lambda: deadline, retry_if, skip_wait_for_delete_timeout=1) as steps,
     ):
         server.delete(NODES, "n0")
         await asyncio.sleep(600)
@@ -48,10 +49,21 @@ async def past_the_deadline(server, guard):
 
 
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
-async def test_guard_keeps_the_node_until_its_pod_is_gone(server, kind):
-    """When a strict drain has failed at its deadline, the guard should keep the Node until someone removes the pod."""
+async def test_node_stays_until_its_pod_is_gone_without_a_deadline(server, kind):
+    """When a finalizer passes no deadline and returns the requeue, it should keep the Node until the pod is gone."""
     pod = add_pod(server, kind)
-    async with past_the_deadline(server, GUARD) as progress:
+    async with ten_minutes_after_deletion(server):
+        assert len(server.objects(NODES)) == 1
+        server.remove(pod)
+        await asyncio.sleep(31)
+        assert server.objects(NODES) == []
+
+
+@pytest.mark.parametrize("kind", ["protected", "skipped"])
+async def test_retry_error_keeps_the_node_after_a_deadline(server, kind):
+    """When a finalizer raises for a drain that has failed at its deadline, it should keep the Node until the pod is gone."""
+    pod = add_pod(server, kind)
+    async with ten_minutes_after_deletion(server, in_seconds(DEADLINE_SECONDS), "failed") as progress:
         assert (progress.failed, progress.timed_out) == (True, kind == "protected")
         assert len(server.objects(NODES)) == 1
         server.remove(pod)
@@ -59,32 +71,66 @@ async def test_guard_keeps_the_node_until_its_pod_is_gone(server, kind):
         assert server.objects(NODES) == []
 
 
-@pytest.mark.parametrize(
-    ("kind", "guard"),
-    [("protected", ""), ("skipped", ""), ("skipped", GUARD.replace("failed", "timed_out"))],
-    ids=["protected", "skipped", "skipped, with timed_out"],
-)
-async def test_node_is_deleted_with_its_pod_without_the_guard(server, kind, guard):
-    """When the finalizer lacks the guard, or tests `timed_out` for a skipped pod, the Node should be deleted."""
+@pytest.mark.parametrize(("kind", "retry_if"), [("protected", ""), ("skipped", ""), ("skipped", "timed_out")])
+async def test_node_is_deleted_with_its_pod_at_a_deadline(server, kind, retry_if):
+    """When a finalizer with a deadline never raises, or tests `timed_out` for a skipped pod, it should release the Node."""
     pod = add_pod(server, kind)
-    async with past_the_deadline(server, guard):
+    async with ten_minutes_after_deletion(server, in_seconds(DEADLINE_SECONDS), retry_if):
         assert (server.objects(NODES), server.on("n0")) == ([], [pod])
 
 
-@pytest.mark.parametrize("has_node", [False, True], ids=["never joined", "deleted"])
-async def test_guard_releases_a_machine_without_a_node(has_node):
-    """When a machine is deleted after its deadline, the guard should keep it only while its undrained Node exists, and
-    that Node should not be cordoned.
-    """
+@pytest.mark.parametrize("has_node", [False, True])
+async def test_retry_error_keeps_a_machine_with_or_without_a_node(has_node):
+    """When a finalizer raises for a failed drain after its deadline, it should keep the machine, and cordon nothing."""
     async with FakeApiServer([MACHINES, NODES, PODS, BUDGETS]) as server, server.api_client() as api:
-        server.create(MACHINES, {"metadata": {"name": "n0", "namespace": "pool"}})
-        if has_node:
-            node = server.create(NODES, {"metadata": {"name": "n0"}})
-        async with draining_finalizer(api, "pool/n0", lambda: Deadline(0), resource=MACHINES):
-            server.delete(MACHINES, "n0", namespace="pool")
-            if has_node:
-                await asyncio.sleep(600)
-                assert (len(server.objects(MACHINES)), server.objects(NODES)) == (1, [node])
-                server.delete(NODES, "n0")
-            await asyncio.sleep(31)
-            assert server.objects(MACHINES) == []
+        add_machine(server, "n0")
+        nodes = [server.create(NODES, {"metadata": {"name": "n0"}})] if has_node else []
+        async with draining_finalizer(api, "default/n0", lambda: Deadline(0), "failed", resource=MACHINES):
+            server.delete(MACHINES, "n0")
+            await asyncio.sleep(600)
+            assert (len(server.objects(MACHINES)), server.objects(NODES)) == (1, nodes)
+
+
+async def test_list_of_a_pool_overlooks_a_quarantined_node(server):
+    """When a pool's only Node is quarantined, a list should be empty unless it passes `require_complete=True`."""
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        nodes = factory.informer(NODES, checks=[checks.known_bad({"n0"})])
+        await nodes.wait_for_sync()
+        assert not nodes.lister.list()
+        with pytest.raises(IncompleteError):
+            nodes.lister.list(require_complete=True)
+
+
+async def finalize_node(server, clean_up):
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(NODES), Calls()).finalizer(FINALIZER, clean_up)
+        await asyncio.sleep(1)
+        server.delete(NODES, "n0")
+        await asyncio.sleep(10)
+
+
+async def test_requeue_of_evict_node_does_not_wait_for_termination(server):
+    """When a finalizer returns the requeue of `evict_node`, it should end while the pod is still terminating."""
+    pod = server.pod("n0", stops_after=None)
+    evict_once = program("throttle", "evict_once")["evict_once"]
+
+    async def clean_up(node, _context):
+        async with server.api_client() as api:
+            return await evict_once(api, node.name, server.objects(PODS))
+
+    await finalize_node(server, clean_up)
+    assert (server.objects(NODES), len(server.evicted), server.on("n0")) == ([], 1, [pod])
+
+
+@pytest.mark.parametrize(
+    ("result", "stays"), [(None, False), (Requeue.DONE, False), (Requeue.NOW, True), (Requeue.after(1), True)]
+)
+async def test_only_none_and_done_remove_the_finalizer(server, result, stays):
+    """When a cleanup returns any requeue other than `DONE`, it should keep the finalizer, and run again."""
+    results = [Requeue.after(60), result]
+
+    async def clean_up(_node, _context):
+        return results.pop()
+
+    await finalize_node(server, clean_up)
+    assert (bool(server.objects(NODES)), not results) == (stays, stays)

@@ -36,15 +36,19 @@ async def pool(core: Cluster) -> Pool:
     return Pool(core, await core.namespace())
 
 
-async def account(cluster: Cluster, *more: dict[str, Any], without: str = "") -> Any:
-    """A client with the rights that the page names, except the rows of some resources."""
+def drain_rules(without: str = "") -> list[dict[str, Any]]:
+    """Return the RBAC rules that the page names, except the rows of some resources."""
     rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["RBAC permissions"]]
-    rules = [
+    return [
         {"apiGroups": row[0] or [""], "resources": row[1], "verbs": row[2]}
         for row in rows
         if not {*without.split()} & {*row[1]}
     ]
-    return await cluster.api_client(kubeconfig=await cluster.account(*rules, *more))
+
+
+async def account(cluster: Cluster, *more: dict[str, Any], without: str = "") -> Any:
+    """A client with the rights that the page names, except the rows of some resources."""
+    return await cluster.api_client(kubeconfig=await cluster.account(*drain_rules(without), *more))
 
 
 def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
@@ -275,8 +279,8 @@ async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
 
 
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
-async def test_documented_guard_keeps_a_node_that_is_not_drained(pool: Pool, kind: str) -> None:
-    """When a finalizer's strict drain has failed at its deadline, the guard from docs/eviction.md should keep the Node
+async def test_retry_error_keeps_a_node_that_is_not_drained(pool: Pool, kind: str) -> None:
+    """When a finalizer's strict drain has failed at its deadline, raising `RetryError` should keep the Node
     until someone removes the pod.
     """
     (node,) = await pool.nodes(1)
@@ -299,7 +303,7 @@ async def test_documented_guard_keeps_a_node_that_is_not_drained(pool: Pool, kin
     async def node_is_deleted() -> bool:
         return not await pool.cluster.kubectl("get", "node", node, "--ignore-not-found")
 
-    async with draining_finalizer(api, node, lambda: deadline, skip_wait_for_delete_timeout=1) as steps:
+    async with draining_finalizer(api, node, lambda: deadline, "failed", skip_wait_for_delete_timeout=1) as steps:
         await pool.cluster.kubectl("delete", "node", node, "--wait=false")
         await next_step_is(lambda step: pod in (step.blocked if kind == "protected" else step.skipped))
         deadline = Deadline(0)
@@ -313,12 +317,12 @@ async def test_documented_guard_keeps_a_node_that_is_not_drained(pool: Pool, kin
         assert any(step.done for step in steps)
 
 
-async def test_documented_guard_releases_a_machine_without_a_node(pool: Pool) -> None:
-    """When a finalizer drains a Node that does not exist, the guard from docs/eviction.md should let it finish."""
+async def test_finalizer_releases_a_machine_without_a_node(pool: Pool) -> None:
+    """When a finalizer drains a Node that does not exist, and returns the requeue, it should finish."""
     name = pool.namespace
     await pool.cluster.create(CONFIG_MAPS, {"metadata": {"name": name, "namespace": name}})
     api = await pool.cluster.api_client()
-    async with draining_finalizer(api, f"{name}/{name}", Deadline, resource=CONFIG_MAPS) as steps:
+    async with draining_finalizer(api, f"{name}/{name}", resource=CONFIG_MAPS) as steps:
         await pool.cluster.kubectl("delete", "configmap", name, "-n", name, f"--timeout={GIVE_UP_SECONDS}s")
     assert (steps[-1].failed, steps[-1].problem) == (True, "the node does not exist")
 
