@@ -42,11 +42,11 @@ class NodeProgress:
         unconfirmed: The terminating pods on an unreachable node whose grace period has ended. No kubelet has
             confirmed that they stopped, so they may still be running.
         dry_run: Whether this is the result of a dry run, which changes nothing.
-        requeue: When to call `Drainer.step` again, unless `wake` is called first. A finalizer that must wait for the
-            drain passes no deadline to a `strict` `Drainer`, and returns this value. It is then `Requeue.DONE` only if the
-            node is `done`, or the Node does not exist, which does not prove that its pods have stopped. With a deadline, it
-            is also `Requeue.DONE` when time is up, so the object is deleted even if its node still has protected pods.
-            This attribute is ignored in comparisons.
+        requeue: When to call `Drainer.step` again, unless `wake` is called first. If a finalizer must wait for the
+            drain, use `strict=True`, call `step` without `deadline`, and return this value. It is then `Requeue.DONE` only
+            if the node is `done`, or the Node does not exist, which does not prove that its pods have stopped. With a
+            deadline, it is also `Requeue.DONE` when time is up, so the object is deleted even if its node still has
+            protected pods. This attribute is ignored in comparisons.
         volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
             stopped waiting for them.
         detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.

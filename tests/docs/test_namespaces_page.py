@@ -50,18 +50,17 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
     management, east, west, tmp_path, monkeypatch, caplog
 ):
     """When one kubeconfig is missing and one cluster hangs, it should drain the healthy cluster without delay, and the
-    hanging cluster once that recovers.
+    other two once they recover.
     """
     switched_off = set()
 
     async def switch_off(key):
         switched_off.add(key)
 
-    kubeconfigs = {"lost": str(tmp_path / "missing")}
     add_machine(management, "kept", "lost")
     management.delete(MACHINES, "kept", namespace="lost")
     for namespace, server, count in (("east", east, 8), ("west", west, 1)):
-        kubeconfigs[namespace] = str(server.kubeconfig(tmp_path / namespace))
+        server.kubeconfig(tmp_path / namespace)
         for node in server.nodes(count):
             server.pod(node)
             add_machine(management, node, namespace)
@@ -69,7 +68,7 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
     east.faults.add(match(), faults.NoAnswer(), times=None)
 
     loaded = load_main(monkeypatch)
-    async with running(loaded["main"](kubeconfigs, switch_off)):
+    async with running(loaded["main"](["lost", "east", "west"], tmp_path, switch_off)):
         await asyncio.sleep(4)
         assert (switched_off, west.on("n0")) == ({"west/n0"}, [])
         await asyncio.sleep(300)
@@ -78,7 +77,13 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
         await asyncio.sleep(120)
         assert (names(management, MACHINES), len(east.evicted)) == ({"kept"}, 8)
         assert b"west" in generate_latest(loaded["REGISTRY"])
-    assert "lost is skipped until a restart: there is no kubeconfig at" in caplog.text
+        assert "there is no kubeconfig at" in caplog.text
+
+        west.kubeconfig(tmp_path / "lost")
+        management.create(MACHINES, {"metadata": {"name": "new", "namespace": "lost"}})
+        await asyncio.sleep(900)
+        (machine,) = management.objects(MACHINES)
+        assert (machine["metadata"]["name"], machine["metadata"]["finalizers"]) == ("new", ["example.test/drain"])
 
 
 async def test_context_uses_the_managers_cluster(management, east):

@@ -77,11 +77,12 @@ async def test_invalid_node_name_keeps_the_machine(clusters, caplog, node):
     assert ("informer.controller", "ERROR") in {(record.name, record.levelname) for record in caplog.records}
 
 
-async def test_machine_stays_while_volume_attachments_are_forbidden(clusters):
+async def test_machine_stays_while_volume_attachments_are_forbidden(clusters, caplog):
     """When the operator may not list VolumeAttachments, it should keep the machine, and later wait for the volume."""
     clusters.workload.pod("n0", detaches_after=200)
     clusters.workload.forbid(VOLUME_ATTACHMENTS)
     await delete_machine(clusters, 30)
+    assert any("volumeattachments" in record.getMessage() for record in caplog.records if record.levelname == "ERROR")
     clusters.workload.allow(VOLUME_ATTACHMENTS)
     await asyncio.sleep(160)
     assert (clusters.workload.on("n0"), clusters.switched_off) == ([], set())

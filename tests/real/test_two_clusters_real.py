@@ -122,7 +122,7 @@ async def test_main_releases_a_machine_after_its_drain(management, pool, node, w
         may(LEASES, "create", "get", "update"),
     )
     monkeypatch.setenv("KUBECONFIG", str(account))
-    kubeconfigs = {"lost": f"{account}.missing", "default": str(await pool.cluster.account(*drain_rules()))}
+    account.with_name("default").symlink_to(await pool.cluster.account(*drain_rules()))
     pods_at_switch_off = {}
 
     async def switch_off(key):
@@ -131,7 +131,7 @@ async def test_main_releases_a_machine_after_its_drain(management, pool, node, w
     async def is_released():
         return not (await management.request("GET", MACHINES.path("default")))["items"]
 
-    start = partial(load_main(monkeypatch)["main"], kubeconfigs, switch_off)
+    start = partial(load_main(monkeypatch)["main"], ["lost", "default"], account.parent, switch_off)
     await restart_while_blocked(start, pool, node, workload_server, caplog, is_released)
     assert pods_at_switch_off == {"default/m": {}}
     assert "disruption budget db" in await management.kubectl("get", "events", "-n", "default")

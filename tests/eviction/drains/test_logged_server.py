@@ -132,11 +132,12 @@ async def test_failed_renewal_names_the_clients_server(server, management, caplo
     assert server.get(NODES, "n0")["spec"]["unschedulable"]
 
 
-async def test_on_progress_logs_under_the_callers_server(server, management, caplog):
-    """When `on_progress` makes the controller log, as a write can, it should name the management cluster."""
+@pytest.mark.parametrize("callback", ["on_progress", "on_cordon"])
+async def test_callback_logs_under_the_callers_server(server, management, caplog, callback):
+    """When a callback makes the controller log, as a write can, it should name the management cluster."""
     async with server.api_client() as api:
-        await in_a_reconcile(management, partial(drain, api, "n0", on_progress=log_as_the_controller))
-    assert {record.api_server for record in caplog.records} == {management.url}
+        await in_a_reconcile(management, partial(drain, api, "n0", **{callback: log_as_the_controller}))
+    assert {record.api_server for record in caplog.records if record.name == "informer.controller"} == {management.url}
 
 
 @pytest.mark.parametrize("callback", ["on_progress", "on_cordon"])
