@@ -19,6 +19,7 @@ import pytest
 from informer import connect, connect_from_data
 from informer.client.http.single_request import request
 from informer.codec import kube_yaml
+from informer.core import logs
 from tests.kubeconfigs import failure, isolate, write
 from tests.oidc import EXPIRED, Provider, jwt, serving
 from tests.security.tls import Authority, proxy_to
@@ -186,6 +187,17 @@ async def test_read_only_kubeconfig_keeps_tokens_in_memory(
     assert (path.read_bytes(), len(set(provider.received)), len(provider.received)) == (content, 4, 4)
     [warning] = caplog.messages
     assert "cannot store the new refresh-token: the file is read-only" in warning
+
+
+async def test_warning_of_the_first_renewal_names_the_clients_server(provider, path, caplog):
+    """When a task of another cluster connects and cannot store the new tokens, it should name the kubeconfig's server."""
+    path.chmod(0o400)
+    with logs.working_for("https://management"):
+        async with connect(path):
+            assert logs.current_server() == "https://management"
+    (record,) = caplog.records
+    assert "cannot store the new refresh-token" in record.getMessage()
+    assert record.api_server == provider.url
 
 
 async def test_concurrent_clients_share_one_renewal(provider: Provider, path: Path) -> None:
