@@ -1,6 +1,7 @@
 """docs/examples/machines.py does what its docstring says."""
 
 import asyncio
+import logging
 
 import pytest
 
@@ -67,6 +68,21 @@ async def test_missing_node_is_reported(clusters):
     """When a Machine names a Node that does not exist, it should release the Machine with a Warning Event."""
     await delete_machine(clusters, 5, nodeName="typo")
     assert (names(clusters.management, MACHINES), warnings(clusters)) == (set(), "typo: the node does not exist")
+
+
+@pytest.mark.parametrize("accepts_events", [True, False])
+async def test_machine_without_a_node_name_is_reported(clusters, caplog, accepts_events):
+    """When the Node's name is in another field, it should release the Machine with a Warning Event and a log line."""
+    if not accepts_events:
+        clusters.management.faults.add(match(resource=EVENTS), faults.Answer(403), times=None)
+    add_machine(clusters.management, "n0", nodeRef={"name": "n0"})
+    clusters.management.patch(MACHINES, "n0", {"spec": {"nodeName": None}})
+    clusters.management.delete(MACHINES, "n0")
+    await clusters.restart()
+    await asyncio.sleep(5)
+    assert (clusters.switched_off, names(clusters.management, MACHINES)) == ({"n0"}, set())
+    assert ("machines", logging.WARNING, "default/n0 names no Node to drain") in caplog.record_tuples
+    assert warnings(clusters) == ("names no Node to drain" if accepts_events else "")
 
 
 @pytest.mark.parametrize("node", [0, False, [], "n0/"])
