@@ -3,13 +3,14 @@
 import asyncio
 import sys
 from contextlib import AsyncExitStack
+from unittest.mock import AsyncMock
 
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from eviction import Drainer, EvictionMetrics, EvictionThrottle
 from informer import InformerFactory
-from informer.controller import NotLeaderError
+from informer.controller import LeaderElector, NotLeaderError
 from informer.resources import EVENTS, LEASES, NODES
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.managing import Calls, managing
@@ -17,6 +18,7 @@ from tests.docs.pages import program
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.machines_operator import MACHINES, add_machine, embedded_manager, names
 from tests.examples.test_examples import example, running
+from tests.kubeconfigs import V1, write
 
 
 def load_main(monkeypatch):
@@ -84,6 +86,32 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
         await asyncio.sleep(900)
         (machine,) = management.objects(MACHINES)
         assert (machine["metadata"]["name"], machine["metadata"]["finalizers"]) == ("new", ["example.test/drain"])
+
+
+async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch):
+    """When another replica is the leader, `main` should be ready without reading any Machine or workload cluster."""
+    east.kubeconfig(tmp_path / "east")
+    manager = embedded_manager("machines", leader_election=True)
+    loaded = load_main(monkeypatch)
+    loaded["Manager"] = lambda *_, **__: manager
+    async with (
+        management.api_client() as api,
+        LeaderElector(api, "machines", identity="other").lead(),
+        running(loaded["main"](["east"], tmp_path, AsyncMock())),
+    ):
+        await asyncio.sleep(60)
+        assert (manager.leads, manager._readiness()[0]) == (False, 200)
+    assert [one.path for one in [*management.requests, *east.requests] if "/leases" not in one.path] == []
+
+
+async def test_kubeconfig_warning_names_the_workload_cluster(management, east, tmp_path, monkeypatch, caplog):
+    """When `connect` warns about a workload cluster's kubeconfig in `main`, it should name that cluster's server."""
+    write(tmp_path / "east", east.url, me={"token": "a-token", "exec": {"apiVersion": V1, "command": "login"}})
+    async with running(load_main(monkeypatch)["main"](["east"], tmp_path, AsyncMock())):
+        await asyncio.sleep(5)
+    (record,) = caplog.records
+    assert "exec is not run" in record.getMessage()
+    assert (record.api_server, record.msg) == (east.url, f"[{east.url}] %s")
 
 
 async def test_context_uses_the_managers_cluster(management, east):

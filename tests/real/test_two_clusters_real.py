@@ -2,16 +2,22 @@
 
 import asyncio
 import logging
+import sys
+from contextlib import asynccontextmanager
 from functools import partial
 
+import aiohttp
 import pytest
 import yaml
 
 from informer.resources import EVENTS, LEASES, NODES, PODS
+from tests.controlplane import reserved_ports
+from tests.docs.pages import ROOT
 from tests.docs.test_namespaces_page import load_main
 from tests.examples.machines_operator import MACHINES
 from tests.examples.test_examples import EXAMPLES, NODEPOOLS, example, running
-from tests.real.clusters import may_read, wait_until
+from tests.processes import within
+from tests.real.clusters import CRDS, may_read, wait_until
 from tests.real.draining import Pool
 from tests.real.servers import own_server
 from tests.real.test_drain_real import drain_rules
@@ -69,6 +75,13 @@ def machine_crd():
     return {"metadata": {"name": "machines.example.test"}, "spec": spec}
 
 
+@pytest.fixture
+async def _machines(management):
+    installed = (await management.request("GET", CRDS.path()))["items"]
+    if not any(crd["spec"]["names"]["kind"] == "Machine" for crd in installed):
+        await management.install(machine_crd(), MACHINES)
+
+
 async def restart_while_blocked(start, pool, node, workload_server, caplog, is_finished):
     """Run a program through a blocking PDB, a restart and an outage of the workload cluster, and then let it finish."""
 
@@ -110,9 +123,9 @@ async def test_teardown_drains_the_hosted_cluster(management, pool, node, worklo
     await restart_while_blocked(start, pool, node, workload_server, caplog, is_empty)
 
 
+@pytest.mark.usefixtures("_machines")
 async def test_main_releases_a_machine_after_its_drain(management, pool, node, workload_server, monkeypatch, caplog):
     """When the `main` of docs/howto/namespaces.md finalizes a Machine, it should first drain the workload cluster's Node."""
-    await management.install(machine_crd(), MACHINES)
     metadata = {"name": "m", "namespace": "default", "finalizers": ["example.test/drain"]}
     await management.create(MACHINES, {"metadata": metadata, "spec": {"nodeName": node}})
     await management.delete(MACHINES, "m", namespace="default")
@@ -135,3 +148,63 @@ async def test_main_releases_a_machine_after_its_drain(management, pool, node, w
     await restart_while_blocked(start, pool, node, workload_server, caplog, is_released)
     assert pods_at_switch_off == {"default/m": {}}
     assert "disruption budget db" in await management.kubectl("get", "events", "-n", "default")
+
+
+@asynccontextmanager
+async def replica(directory, *namespaces):
+    """Run the page's `main` as a process. Yield it, and a function that waits for a response from its `/readyz`."""
+
+    async def responds(status, text):
+        try:
+            async with aiohttp.request("GET", f"http://127.0.0.1:{port}/readyz") as response:
+                return response.status == status and text in await response.text()
+        except aiohttp.ClientConnectionError:
+            assert process.returncode is None
+            return False
+
+    with reserved_ports() as port:
+        arguments = ["-m", "tests.real.machines_replica", str(port), directory, *namespaces]
+        process = await asyncio.create_subprocess_exec(sys.executable, *arguments, cwd=ROOT)
+        async with within(process):
+            yield process, lambda status, text: wait_until(partial(responds, status, text))
+
+
+@pytest.mark.usefixtures("_machines")
+async def test_standby_of_main_is_ready_and_takes_over(management, pool, node, monkeypatch):
+    """When two processes run `main` and Machines are forbidden in one namespace, it should keep the standby ready, and
+    finish the other namespace's drain after a failover.
+    """
+
+    async def allow_machines(namespace):
+        create = f"kubectl -n {namespace} create"
+        await management.shell(f"{create} role machines --verb=get,list,watch,patch --resource=machines.example.test")
+        await management.shell(f"{create} rolebinding machines --role=machines --group=system:serviceaccounts")
+
+    async def is_released():
+        return not (await management.request("GET", MACHINES.path(allowed)))["items"]
+
+    forbidden, allowed = await management.namespace(), await management.namespace()
+    await management.discovered(MACHINES)
+    await allow_machines(allowed)
+    metadata = {"name": "m", "namespace": allowed, "finalizers": ["example.test/drain"]}
+    await management.create(MACHINES, {"metadata": metadata, "spec": {"nodeName": node}})
+    await management.delete(MACHINES, "m", namespace=allowed)
+    account = await management.account(may(EVENTS, "create", "patch"), may(LEASES, "create", "get", "update"))
+    monkeypatch.setenv("KUBECONFIG", str(account))
+    workload = await pool.cluster.account(*drain_rules())
+    for namespace in (forbidden, allowed):
+        account.with_name(namespace).symlink_to(workload)
+
+    async with replica(account.parent, forbidden, allowed) as (leader, leader_responds):
+        await leader_responds(503, "403 Forbidden")
+        async with replica(account.parent, forbidden, allowed) as (_, standby_responds):
+            await standby_responds(200, "placeholder")
+            await wait_until(partial(pool.cordoned, node))
+            leader.kill()
+            await standby_responds(503, "403 Forbidden")  # it has become the leader
+            assert not await is_released()
+            await pool.cluster.kubectl("delete", "pdb", "db", "-n", pool.namespace)
+            await wait_until(is_released)
+            assert not await pool.pods(node)
+            await allow_machines(forbidden)
+            await standby_responds(200, forbidden)
