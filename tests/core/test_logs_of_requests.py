@@ -113,11 +113,12 @@ async def test_server_is_in_use_until_its_last_block_ends(caplog):
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
-def test_loop_that_is_dropped_during_a_request_is_collected(caplog):
-    """When an event loop is dropped unclosed while a request is in flight, it should be garbage-collected."""
+@pytest.mark.parametrize(("function", "target"), [(evict, POD), (cordon, "n0")], ids=["evict", "cordon"])
+def test_loop_that_is_dropped_during_a_request_is_collected(function, target, caplog):
+    """When an event loop is dropped unclosed during a request, it should be garbage-collected without an exception."""
     loop = VirtualTimeLoop()
     loop.set_exception_handler(lambda *_: None)  # for "Task was destroyed but it is pending"
-    task = loop.create_task(evict(HangingClient(), POD))
+    task = loop.create_task(function(HangingClient(), target))
     loop.run_until_complete(asyncio.sleep(1))
     assert (caplog.messages, task.done()) == (["sent"], False)
 

@@ -11,7 +11,7 @@ The session of `informer.connect` checks `is_ours` instead, because tracing adds
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
 from typing import Any
@@ -54,7 +54,8 @@ def refused(api: Any) -> Iterator[None]:
     try:
         yield
     finally:
-        _ours.reset(token)
+        with suppress(ValueError):  # The reset fails if the garbage collector closes the coroutine in another context.
+            _ours.reset(token)
 
 
 def is_our_trace(trace: object) -> bool:
