@@ -99,6 +99,15 @@ def test_complete_class_is_protected_without_a_warning(kind, caplog):
     assert caplog.messages == []
 
 
+def test_one_volume_class_with_the_field_is_enough(caplog):
+    """When only one of a pod's volume classes declares `emptyDir`, it should protect that volume without a warning."""
+    cache = model(KINDS["attrs"])(pod("cache", emptydir=True))
+    cache.spec.volumes += model(KINDS["attrs"], "emptyDir")(pod("plain")).spec.volumes
+    with pytest.raises(ValueError, match="with an emptyDir volume"):
+        pods_to_evict([cache])
+    assert caplog.messages == []
+
+
 class Wrapper:
     """Offers a dict's keys as attributes, and raises KeyError for any other name."""
 
@@ -195,3 +204,4 @@ async def test_partial_and_quarantined_pods_of_an_informer_cause_warnings(caplog
     of_model, of_quarantine = caplog.messages
     assert "SlimPod lacks" in of_model
     assert "QuarantinedObject lacks" in of_quarantine
+    assert "to_dict()" in of_quarantine
