@@ -250,6 +250,8 @@ async def failure_is_left_over_after_a_rollback(stage: Stage) -> None:
     await stage.workload(DEPLOYMENTS, "undone")
     await stage.wait(DEPLOYMENTS, "undone", rolled_out)
     await stage.update(DEPLOYMENTS, "undone", "broken", ready_after="never", progressDeadlineSeconds=2)
+    # On a busy cluster, the deadline can pass before the broken pod exists. Creating it then clears that first failure.
+    await stage.wait(DEPLOYMENTS, "undone", lambda obj: obj["status"]["replicas"] == 2)
     await fails(stage.wait(DEPLOYMENTS, "undone", rolled_out), "ProgressDeadlineExceeded")
     # The old failure normally remains for only a moment. Pausing holds that state, so that kubectl's race is certain.
     await stage.update(DEPLOYMENTS, "undone", "none", progressDeadlineSeconds=600, paused=True)
