@@ -7,7 +7,8 @@ from typing import Any, Final, Literal, Self, TypeAlias
 
 from attrs import define
 
-from eviction.decide.pods import FINISHED, PodRef, identity, read
+from eviction.decide.fields import as_string, identity, may_hide, read
+from eviction.decide.pods import FINISHED, PodRef
 
 MIN_GAP: Final = 1.0
 """The minimum number of seconds between a rejected eviction and the early retry that a change of its PDB triggers."""
@@ -91,7 +92,7 @@ def spares_unready(budget: Any) -> bool:
     status = read(budget, "status")
     healthy, desired = _integer(read(status, "currentHealthy")), _integer(read(status, "desiredHealthy"))
     enough = healthy is not None and desired is not None and healthy >= desired > 0
-    return enough or read(budget, "spec", "unhealthyPodEvictionPolicy") == "AlwaysAllow"
+    return enough or as_string(read(budget, "spec", "unhealthyPodEvictionPolicy")) == "AlwaysAllow"
 
 
 def unprotected(pod: PodRef) -> bool:
@@ -100,8 +101,8 @@ def unprotected(pod: PodRef) -> bool:
 
 
 def _api_version(budget: Any, read_in: str | None) -> str | None:
-    stated = read(budget, "apiVersion")
-    if isinstance(stated, str) and stated:
+    stated = as_string(read(budget, "apiVersion"))
+    if stated:
         return stated
     # Assume that a plain dict without `apiVersion` was written by hand, for policy/v1. Assume nothing for an informer's
     # object, because the items of a LIST response omit `apiVersion` in every version.
@@ -138,6 +139,8 @@ def _matches(selector: Any, api_version: str | None) -> Matches | None:
     # Today's API server treats an invalid selector as matching nothing, but a later version may support it.
     except ValueError:
         return None
+    if not tests and any(may_hide(selector, name) for name in ("matchLabels", "matchExpressions")):
+        return None  # The selector may only look empty, and an empty selector would select every pod.
     if not tests and api_version != V1:
         return None if api_version is None else lambda _labels: False
     # Run the first test outside `all()`. A drain matches each pod against every PDB in its namespace, most PDBs fail
@@ -165,6 +168,7 @@ def _expression(expression: Any) -> Matches:
     key, operator, values = (read(expression, name) for name in ("key", "operator", "values"))
     if not isinstance(key, str):
         raise ValueError(f"an expression of a selector has no key: {expression!r}")  # noqa: TRY004 - bad data, not a bad call
+    operator = as_string(operator)
     match operator, values:
         case "In" | "NotIn", [_, *_] if all(isinstance(value, str) for value in values):
             listed = operator == "In"

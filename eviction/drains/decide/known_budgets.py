@@ -14,7 +14,8 @@ from typing import Any, NamedTuple, TypeAlias
 from attrs import define, evolve, field
 
 from eviction.decide.budget import Budget, BudgetKey
-from eviction.decide.pods import PodRef, read
+from eviction.decide.fields import read
+from eviction.decide.pods import PodRef
 from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal
 
 _Label: TypeAlias = tuple[str, str | None]

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from eviction.decide.budget import Budget, BudgetKey, unprotected
-from eviction.decide.pods import read
+from eviction.decide.fields import read
 from eviction.drains.decide.attempts import PATIENCE_SECONDS
 from eviction.drains.decide.budget_queue import BudgetQueue, Decision, QueueEntry, decide
 from eviction.drains.decide.known_budgets import KnownBudget, KnownBudgets

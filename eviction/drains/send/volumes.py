@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from eviction.decide.pods import read
+from eviction.decide.fields import read
 from eviction.drains.objects import ClaimKey, Node
 from eviction.drains.send.requests import Client, list_objects, read_object
 from informer.core.errors import ApiError, is_gone

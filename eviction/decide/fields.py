@@ -1,0 +1,98 @@
+"""Read the fields of a pod or a PodDisruptionBudget, whether it is a dict, a model or an informer's object."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any, Final
+
+_CAMEL: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
+
+
+def read(holder: Any, *path: str) -> Any:
+    """Return the value at a path of camelCase field names, or None if a field on the path is missing or `UNSET`.
+
+    `holder` may be a dict, an informer's object, or a client's model, whose attributes are in snake_case.
+    """
+    for name in path:
+        holder = _step(holder, name)
+        if holder is None or _is_msgspec_unset(holder):
+            return None
+    return holder
+
+
+def as_string(value: Any) -> str:
+    """Return the string that a value or an enum member has in JSON, or an empty string if it has another type."""
+    if isinstance(value, str):  # A member of a `StrEnum` is kept, because callers can compare it with `is`.
+        return value
+    return value.value if isinstance(value, Enum) and isinstance(value.value, str) else ""
+
+
+def is_unset(holder: Any, name: str) -> bool:
+    """Return whether a model has `msgspec.UNSET` in a field."""
+    return _is_msgspec_unset(_step(holder, name))
+
+
+def may_hide(holder: Any, name: str) -> bool:
+    """Return whether a field is `UNSET` although the object's JSON may have had it.
+
+    msgspec looks for an attribute such as `empty_dir` under that exact key, unless a Struct renames it, for example
+    with `rename="camel"`. The attribute is then `UNSET` for every object.
+    """
+    if not is_unset(holder, name):
+        return False
+    struct_keys = getattr(holder, "__struct_encode_fields__", None)
+    return not hasattr(holder, name) if struct_keys is None else name not in struct_keys
+
+
+def _is_msgspec_unset(value: Any) -> bool:
+    return type(value).__name__ == "UnsetType"  # by name, so that `import eviction` does not load msgspec
+
+
+def unwrap(holder: Any) -> Any:
+    """Return the dict inside an object of pykube-ng, which has no `spec` or `status`, and any other object as it is."""
+    content = pykube_content(holder)
+    is_hidden = content is not None and read(holder, "spec") is None and read(holder, "status") is None
+    return content if is_hidden else holder
+
+
+def pykube_content(holder: Any) -> dict[str, Any] | None:
+    """Return the dict in which an object of pykube-ng keeps its fields, or None for any other object."""
+    content = attribute(holder, "obj")
+    return content if isinstance(content, dict) else None
+
+
+def identity(holder: Any) -> tuple[str, str, str]:
+    """Return an object's namespace, name and uid, with an empty string for each that is missing.
+
+    Each value is read from `metadata`, or else from an attribute of the object itself.
+    """
+    return tuple(
+        as_string(read(holder, "metadata", name)) or as_string(read(holder, name))
+        for name in ("namespace", "name", "uid")
+    )  # type: ignore[return-value]  # always three strings
+
+
+def _step(holder: Any, name: str) -> Any:
+    snake = _CAMEL.sub("_", name).lower()
+    # An informer's object is a Mapping too, but its attributes are tried first because they are already decoded.
+    if isinstance(holder, Mapping) and attribute(holder, "metadata") is None:
+        return holder.get(name, holder.get(snake))
+    for spelling in (name, snake):
+        if (value := attribute(holder, spelling)) is not None and not callable(value):
+            return value
+    if hasattr(type(holder), "__getitem__"):
+        try:
+            return holder[name]
+        except (KeyError, TypeError):
+            return None
+    return None
+
+
+def attribute(holder: Any, name: str) -> Any:
+    """Return the attribute with exactly this name, or None if there is none."""
+    try:
+        return getattr(holder, name, None)
+    except KeyError:  # from a `__getattr__` that looks up a dict's keys
+        return None
