@@ -92,7 +92,10 @@ class UntaggedUnion(Shape):
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
-    """Return the value of the first branch that accepts the JSON, or else the shortest list of problems."""
+    """Return the value of the first branch that accepts the JSON, or else the problems of the likeliest branch.
+
+    That is a branch for the value's JSON type, such as the `str` of `int | str`, and then the one with the fewest problems.
+    """
     failures = []
     for branch in branches:
         problems: list[Problem] = []
@@ -100,4 +103,15 @@ def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
         if not problems:
             return value, []
         failures.append(problems)
-    return None, min(failures, key=len)
+    of_its_type = [found for branch, found in zip(branches, failures, strict=True) if _takes_scalar(branch, raw)]
+    return None, min(of_its_type or failures, key=len)
+
+
+def _takes_scalar(branch: Shape, raw: bytes) -> bool:
+    """Return whether the JSON is a string or a number, and the branch accepts some values of that type."""
+    types = branch.expected.types
+    if raw.startswith(b'"'):
+        return "string" in types
+    if raw.removeprefix(b"-").isdigit():
+        return "integer" in types or "number" in types
+    return raw[-1:].isdigit() and "number" in types

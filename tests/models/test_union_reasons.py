@@ -1,0 +1,57 @@
+"""The reason for an invalid scalar in a union comes from the branch for the scalar's type."""
+
+from itertools import permutations
+from typing import Annotated, Union
+
+import pytest
+from msgspec import Meta
+
+from informer.models.shapes import Plain
+from tests.models.reading import REQUIRED, each_library, make, problems
+
+PERCENT = "^(100|[1-9]?[0-9])%$"
+
+
+def constrained(library):
+    if library == "pydantic":
+        pydantic = pytest.importorskip("pydantic")
+        return {int: pydantic.PositiveInt, float: pydantic.PositiveFloat, str: pydantic.constr(pattern=PERCENT)}
+    positive = Meta(gt=0)
+    return {
+        int: Annotated[int, positive],
+        float: Annotated[float, positive],
+        str: Annotated[str, Meta(pattern=PERCENT)],
+    }
+
+
+def problem_of(library, branches, value):
+    (problem,) = problems(make(library, limit=(Union[*branches], REQUIRED)), {"limit": value})
+    return problem
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("value", "meant", "other"),
+    [("150%", str, int), ("", str, float), (0, int, str), (-1, float, str), (-1.5, float, str), (-1.5, float, int)],
+)
+def test_reason_names_the_violated_constraint(library, value, meant, other):
+    """When a value violates its branch's constraint, it should give that branch's reason, and expect either type."""
+    hints = constrained(library)
+    alone = problem_of(library, [hints[meant]], value)
+    assert (PERCENT in alone.reason) == (meant is str)
+    for branches in permutations([hints[meant], hints[other]]):
+        problem = problem_of(library, branches, value)
+        assert (problem.path, problem.value, problem.reason) == (("limit",), alone.value, alone.reason)
+        assert len(problem.expected_types) == 2  # the fix command is built from these
+
+
+def test_each_branch_reads_the_value_once(monkeypatch):
+    """When no branch accepts a value, it should choose the reason without reading the value again."""
+    branches = constrained("attrs").values()
+    reads = []
+    read = Plain.read
+    monkeypatch.setattr(
+        Plain, "read", lambda self, raw, path, found: reads.append(path) or read(self, raw, path, found)
+    )
+    problem_of("attrs", branches, "150%")
+    assert reads.count(("limit",)) == len(branches)
