@@ -7,13 +7,14 @@ from types import SimpleNamespace
 
 from informer import Shard
 from informer.checks import duration
-from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, DEPLOYMENTS, EVENTS, PODS, SECRETS
+from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, DEPLOYMENTS, EVENTS, NAMESPACES, PODS, SECRETS
 from informer.testing import now
 from tests.controller.managing import Calls, named
 from tests.controller.operating import WEBSITES
 from tests.docs.pages import blocks, load
 from tests.docs.recipes import user
 from tests.docs.scenes import Change, Operator
+from tests.docs.tenants import publish_domains
 
 TYPO = Change(WEBSITES, "shop/a", {"spec": {"refresh": "1"}})
 NO_SPEC = Change(WEBSITES, "shop/a", {"spec": None})
@@ -435,6 +436,20 @@ class TestListOfDomains(Websites):
 
     def check_site(self, name):
         assert (self.domain(name) in self.published()) == (self.changed != NO_SPEC)
+
+
+class TestDomainsOfTenants(TestListOfDomains):
+    program = "howto/namespaces: next_domains"
+    resources = (WEBSITES, CONFIG_MAPS, NAMESPACES)
+
+    def arrange(self):
+        self.server.create(NAMESPACES, {"metadata": {"name": "shop", "labels": {"tenant": "yes"}}})
+        self.server.create(NAMESPACES, {"metadata": {"name": "ops"}})
+        super().arrange()
+
+    async def run(self):
+        async with self.manager() as manager:
+            await publish_domains(manager, WEBSITES, "tenant")
 
 
 class TestDatabase(Websites):
