@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, Self, TypeAlias
 
 from attrs import define
 
-from eviction.decide.fields import as_string, identity, may_hide, read
+from eviction.decide.fields import as_string, hides, identity, may_hide, read
 from eviction.decide.pods import FINISHED, PodRef
 
 MIN_GAP: Final = 1.0
@@ -150,6 +150,8 @@ def _matches(selector: Any, api_version: str | None) -> Matches | None:
 
 
 def _member(selector: Any, name: str, kind: Any, default: Any) -> Any:
+    if hides(selector, name):
+        raise ValueError(f"the class of a selector cannot show {name}")
     value = read(selector, name)
     if value is None:
         return default

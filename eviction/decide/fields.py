@@ -34,16 +34,24 @@ def is_unset(holder: Any, name: str) -> bool:
     return _is_msgspec_unset(_step(holder, name))
 
 
-def may_hide(holder: Any, name: str) -> bool:
-    """Return whether a field is `UNSET` although the object's JSON may have had it.
+def hides(holder: Any, name: str) -> bool:
+    """Return whether a Struct has `UNSET` in a field for every object, because msgspec looks for the wrong key.
 
-    msgspec looks for an attribute such as `empty_dir` under that exact key, unless a Struct renames it, for example
-    with `rename="camel"`. The attribute is then `UNSET` for every object.
+    msgspec reads `empty_dir` from exactly that key, unless the Struct renames it, for example with `rename="camel"`.
     """
-    if not is_unset(holder, name):
-        return False
-    struct_keys = getattr(holder, "__struct_encode_fields__", None)
-    return not hasattr(holder, name) if struct_keys is None else name not in struct_keys
+    return _is_struct(holder) and is_unset(holder, name) and name not in holder.__struct_encode_fields__
+
+
+def may_hide(holder: Any, name: str) -> bool:
+    """Return whether a field is `UNSET` although the object's JSON may have had it."""
+    if _is_struct(holder):
+        return hides(holder, name)
+    # `model=` finds the key of a snake_case attribute and msgspec does not, and either may have read this instance.
+    return is_unset(holder, name) and not hasattr(holder, name)
+
+
+def _is_struct(holder: Any) -> bool:
+    return hasattr(type(holder), "__struct_encode_fields__")
 
 
 def _is_msgspec_unset(value: Any) -> bool:

@@ -176,6 +176,17 @@ def test_selector_with_the_wrong_keys_stays_unknown(define):
     assert verdicts(budget, [pod("web")]) == ["unknown"]
 
 
+def test_selector_with_one_unset_field():
+    """When only `match_expressions` is `UNSET`, it should trust the labels unless the class is known to hide that field."""
+    for model, verdict in (
+        (struct("matchLabels", "match_expressions"), "unknown"),
+        (dataclass("match_labels", "match_expressions"), "blocked"),
+    ):
+        spec = {"selector": read(model, {"matchLabels": {"app": "web"}})}
+        budget = {"metadata": pod("web")["metadata"], "spec": spec, "status": {"disruptionsAllowed": 0}}
+        assert verdicts(budget, [pod("web", labels={"app": "web"})]) == [verdict]
+
+
 def test_unset_spec_keeps_its_warning(caplog):
     """When a pod's `spec` is `UNSET`, it should select the pod, and warn that its emptyDir data is unprotected."""
     assert len(pods_to_evict([struct("metadata", "spec")(pod("web")["metadata"])])) == 1
