@@ -1,11 +1,12 @@
 """The reason for an invalid scalar in a union comes from the branch for the scalar's type."""
 
 from itertools import permutations
-from typing import Annotated, Union
+from typing import Annotated, Literal, Union
 
 import pytest
 from msgspec import Meta
 
+from informer import Duration
 from informer.models.shapes import Plain
 from tests.models.reading import REQUIRED, each_library, make, problems
 
@@ -32,7 +33,15 @@ def problem_of(library, branches, value):
 @each_library
 @pytest.mark.parametrize(
     ("value", "meant", "other"),
-    [("150%", str, int), ("", str, float), (0, int, str), (-1, float, str), (-1.5, float, str), (-1.5, float, int)],
+    [
+        ("150%", str, int),
+        ("0", str, int),
+        ("", str, float),
+        (0, int, str),
+        (-1, float, str),
+        (-1.5, float, str),
+        (-1.5, float, int),
+    ],
 )
 def test_reason_names_the_violated_constraint(library, value, meant, other):
     """When a value violates its branch's constraint, it should give that branch's reason, and expect either type."""
@@ -43,6 +52,19 @@ def test_reason_names_the_violated_constraint(library, value, meant, other):
         problem = problem_of(library, branches, value)
         assert (problem.path, problem.value, problem.reason) == (("limit",), alone.value, alone.reason)
         assert len(problem.expected_types) == 2  # the fix command is built from these
+
+
+@each_library
+@pytest.mark.parametrize("strings", [Literal["auto"], Duration])
+def test_reason_beside_a_branch_for_certain_strings(library, strings):
+    """When the other branch is a literal or a duration, it should explain a number as a number, and a string as a string."""
+    number = constrained(library)[int]
+    for branches, value, meant in (
+        ([strings, number], 0, number),
+        ([number, strings], 1.5, number),
+        ([number, strings], "x", strings),
+    ):
+        assert problem_of(library, branches, value).reason == problem_of(library, [meant], value).reason
 
 
 def test_each_branch_reads_the_value_once(monkeypatch):
