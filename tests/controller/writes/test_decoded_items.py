@@ -8,6 +8,7 @@ import pytest
 from attrs import define
 
 from eviction import Drainer
+from informer import KubeObject
 from informer.resources import PODS
 from tests.controller.managing import managing, named
 from tests.eviction.drains.simulation import Simulation
@@ -79,6 +80,22 @@ async def test_patch_of_decoded_items_causes_one_warning(server, caplog, caches_
     (message,) = caplog.messages
     assert "the items of spec.containers lose every field that their class does not declare" in message
     assert message.endswith("use context.edit")
+
+
+async def test_patch_of_a_stripped_kube_object_causes_the_warning(server, caplog):
+    """When `decode` returns a `KubeObject` without some fields of its items, it should warn about a patch of instances."""
+
+    def strip(obj):
+        body = obj.to_dict()
+        body["spec"]["containers"][0].pop("args", None)
+        return KubeObject.parse(msgspec.json.encode(body))
+
+    async with managing(server.api_client()) as manager:
+        pods = manager.factory.informer(PODS, decode=strip).lister
+        write = patching(lambda name: upgraded(decode(pods[f"shop/{name}"])).spec)
+        assert await args_after(server, manager, write) == [None] * 2
+    (message,) = caplog.messages
+    assert "the items of spec.containers lose every field" in message
 
 
 @pytest.mark.parametrize(
