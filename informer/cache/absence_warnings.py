@@ -63,9 +63,7 @@ class AbsenceWarnings:
 
     def check_additions(self, caches: Mapping[str, Cache[Any]]) -> None:
         """Warn if a read across all namespaces omits a namespace that `add_namespace` is still listing."""
-        if (
-            self._has_warned_of_additions or "" in caches
-        ):  # "" is the only cache of an informer without a namespace list
+        if self._has_warned_of_additions or "" in caches:  # "" means that the informer has no list of namespaces
             return
         # The dict is copied in one atomic step, because another thread may be changing it.
         adding = [namespace for namespace, cache in {**caches}.items() if not (cache.awaited or cache.synced)]

@@ -52,7 +52,7 @@ async def test_namespace_that_is_being_added_causes_one_warning(factory, caplog,
         assert (read(lister), lister.complete) == ([], True)
         (message,) = warnings(caplog)
         assert "omitted namespaces that are still being added, such as 'slow'" in message
-        assert "list(" not in message  # a plain list of one namespace would omit quarantined objects
+        assert "list(" not in message  # it must not advise `list(namespace=…)`, which omits quarantined objects
         assert [other(lister) for other in COMPLETE_READS.values()] == [[], [], []]
         await adding
         assert (len(read(lister)), warnings(caplog)) == (1, [message])
