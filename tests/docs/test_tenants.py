@@ -57,4 +57,4 @@ async def test_keys_without_a_namespace_stop_the_publication(server, caplog):
     async with running(operate(server)):
         await asyncio.sleep(30)
     assert published(server) == "old"
-    assert "ValueError" in caplog.text
+    assert "not enough values to unpack" in caplog.text
