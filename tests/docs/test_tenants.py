@@ -1,13 +1,15 @@
 """An operator whose namespaces are added at run time keeps the entries of those that have not synced."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 
-from informer.resources import CONFIG_MAPS, EVENTS, NAMESPACES
+from informer.resources import CONFIG_MAPS, EVENTS, LEASES, NAMESPACES
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.managing import named
 from tests.controller.operating import WEBSITES
+from tests.docs.scenes import FORBIDDEN
 from tests.docs.tenants import publish_domains
 from tests.examples.machines_operator import embedded_manager
 from tests.examples.test_examples import running
@@ -15,7 +17,7 @@ from tests.examples.test_examples import running
 
 @pytest.fixture
 async def server():
-    async with FakeApiServer([WEBSITES, NAMESPACES, CONFIG_MAPS, EVENTS]) as server:
+    async with FakeApiServer([WEBSITES, NAMESPACES, CONFIG_MAPS, EVENTS, LEASES]) as server:
         for name in ("ops", "shop", "blog"):
             server.create(NAMESPACES, {"metadata": {"name": name, "labels": {"tenant": "yes"}}})
         for key in ("shop/invalid", "shop/closed", "blog/forbidden"):
@@ -25,8 +27,12 @@ async def server():
         yield server
 
 
-async def operate(server):
-    async with server.api_client() as api, embedded_manager("domains", api=api, leader_election=False) as manager:
+async def operate(server, user_agent="leader"):
+    async with (
+        server.api_client() as api,
+        embedded_manager("domains", api=api, leader_election=True) as manager,
+    ):
+        api.user_agent = user_agent
         await publish_domains(manager, WEBSITES, "tenant")
 
 
@@ -48,6 +54,26 @@ async def test_restart_keeps_the_domains_of_unsynced_namespaces(server):
         server.patch(NAMESPACES, "blog", {"metadata": {"labels": None}})  # only the requeue can notice this
         await asyncio.sleep(15)
         assert published(server) == "shop/invalid"
+
+
+async def test_new_leader_keeps_what_its_outdated_cache_lacks(server):
+    """When a standby has lost access to a tenant before the leader did, it should keep the Websites that it has missed."""
+    async with AsyncExitStack() as standby:
+        async with running(operate(server)):
+            await asyncio.sleep(30)
+            await standby.enter_async_context(running(operate(server, "standby")))
+            await asyncio.sleep(30)
+            # Deleting a RoleBinding does not end an open watch, so each replica loses access at a different time.
+            its_requests = match(namespace="blog", when=lambda request: "standby" in request.headers.values())
+            server.faults.add(its_requests, FORBIDDEN, times=None)
+            server.end_watches(WEBSITES)
+            await asyncio.sleep(5)
+            server.create(WEBSITES, named("blog/new") | {"spec": {"domain": "blog/new"}})
+            await asyncio.sleep(5)
+            assert "blog/new" in published(server)
+        server.delete(WEBSITES, "closed", namespace="shop")
+        await asyncio.sleep(120)
+        assert published(server) == "blog/forbidden blog/new shop/invalid"
 
 
 async def test_keys_without_a_namespace_stop_the_publication(server, caplog):
