@@ -50,6 +50,7 @@ class AbsenceWarnings:
 
     def check_namespace_of_list(self, namespace: str, state: State[Any]) -> None:
         """Warn if cluster-scoped objects exist, which the list of a namespace cannot contain."""
+        # Keys can have namespaces if the resource is wrongly declared as cluster-scoped. The list then works.
         if self._resource.namespaced or state.keys_have_namespaces():
             return
         if state.items or state.quarantined:
