@@ -14,9 +14,11 @@ _MESSAGE_CHARACTERS = 32768
 
 @frozen
 class Condition:
-    """One entry of `status.conditions`, to be passed to `Context.patch_status` or `Context.patch_object`.
+    """One entry of `status.conditions`, passed as a separate argument of `Context.patch_status` or `patch_object`.
 
-    The write adds `observedGeneration` and `lastTransitionTime`. The time changes only when `status` changes.
+    A call such as `patch_status({}, condition)` converts `status` to a string, and adds `observedGeneration` and
+    `lastTransitionTime`. The time changes only when `status` changes. A `Condition` that is nested in a patch or another
+    body is written unconverted, so `kubectl wait` cannot read it.
 
     Attributes:
         type: The name of the condition, such as `Ready`. It replaces the stored condition of the same type.
