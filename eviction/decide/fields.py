@@ -29,6 +29,20 @@ def as_string(value: Any) -> str:
     return value.value if isinstance(value, Enum) and isinstance(value.value, str) else ""
 
 
+def none_if_missing(value: Any) -> Any:
+    """Return None in place of pydantic's `MISSING`, which is truthy, and any other value as it is.
+
+    `read` must not do this for every field, because an attribute that lacks its alias is `MISSING` too. If that were
+    `owner_references`, then `force=True` would select a DaemonSet's pod.
+    """
+    return None if type(value).__name__ in {"Sentinel", "sentinel"} else value  # typing_extensions has used both names
+
+
+def declares(holder: Any, name: str) -> bool:
+    """Return whether a model has an attribute for a field, whatever its value is."""
+    return hasattr(holder, name) or hasattr(holder, _snake_case(name))
+
+
 def is_unset(holder: Any, name: str) -> bool:
     """Return whether a model has `msgspec.UNSET` in a field."""
     return _is_msgspec_unset(_step(holder, name))
@@ -55,7 +69,7 @@ def _is_struct(holder: Any) -> bool:
 
 
 def _is_msgspec_unset(value: Any) -> bool:
-    return type(value).__name__ == "UnsetType"  # by name, so that `import eviction` does not load msgspec
+    return type(value).__name__ == "UnsetType"  # this also matches another library's class of that name
 
 
 def unwrap(holder: Any) -> Any:
@@ -82,8 +96,12 @@ def identity(holder: Any) -> tuple[str, str, str]:
     )  # type: ignore[return-value]  # always three strings
 
 
+def _snake_case(name: str) -> str:
+    return _CAMEL.sub("_", name).lower()
+
+
 def _step(holder: Any, name: str) -> Any:
-    snake = _CAMEL.sub("_", name).lower()
+    snake = _snake_case(name)
     # An informer's object is a Mapping too, but its attributes are tried first because they are already decoded.
     if isinstance(holder, Mapping) and attribute(holder, "metadata") is None:
         return holder.get(name, holder.get(snake))

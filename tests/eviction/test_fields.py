@@ -14,7 +14,7 @@ from eviction import BudgetIndex, EvictionThrottle, PodRef, evict_node, pods_to_
 from informer.resources import PODS
 from tests.eviction.drains.simulation import Simulation
 from tests.eviction.test_pods import MIRROR, pod
-from tests.models.reading import LIBRARIES, make, read
+from tests.models.reading import LIBRARIES, REQUIRED, make, read
 
 PHASES = ["Pending", "Running", "Succeeded", "Failed"]
 OWNERS = ["ReplicaSet", "DaemonSet"]
@@ -216,3 +216,88 @@ def test_owner_that_prints_as_a_daemon_set_stays_one(value):
             return self.name
 
     assert pods_to_evict([pod("agent", Kind.DaemonSet)]) == []
+
+
+@pytest.fixture
+def missing():
+    return pytest.importorskip("pydantic_core").MISSING
+
+
+@pytest.fixture
+def model_with_missing(missing):
+    """A pydantic pod whose absent `deletionTimestamp` and `controller` are `MISSING`."""
+    owner = make("pydantic", kind=(str, ""), controller=(bool | missing, missing))
+    metadata = make(
+        "pydantic",
+        **dict.fromkeys(["name", "namespace", "uid"], (str, "")),
+        **dict.fromkeys(["labels", "annotations"], (dict | None, None)),
+        deletion_timestamp=(str | missing, missing),
+        owner_references=(list[owner] | None, None),
+    )
+    return make("pydantic", metadata=(metadata, REQUIRED), spec=(dict, REQUIRED), status=(dict | None, None))
+
+
+async def test_pod_with_a_missing_deletion_timestamp_is_evicted(model_with_missing):
+    """When an absent `deletionTimestamp` is pydantic's `MISSING`, `evict_node` should evict the pod."""
+    async with Simulation() as server, server.api_client() as api:
+        server.pod(*server.nodes(1))
+        pods = [read(model_with_missing, one) for one in server.objects(PODS)]
+        await evict_node(api, "n0", pods, throttle=EvictionThrottle())
+        assert len(server.evicted) == 1
+
+
+def test_owner_with_a_missing_controller_manages_nothing(model_with_missing):
+    """When the only owner has `controller=MISSING`, it should reject the pod as unmanaged."""
+    with pytest.raises(ValueError, match="without a controller"):
+        pods_to_evict([read(model_with_missing, pod("web", ownerReferences=[{"kind": "ConfigMap"}]))])
+
+
+def test_model_with_missing_gives_the_results_of_its_json(model_with_missing):
+    """When a model uses `MISSING` in the two supported fields, it should be treated as its JSON is."""
+    rng = random.Random(1)
+    for _ in range(100):
+        body = random_pod(rng)
+        assert results(read(model_with_missing, body)) == results(body), body
+
+
+def test_owner_references_without_their_alias_are_not_absent(missing):
+    """When `owner_references` is `MISSING` for lack of an alias, it should not select a DaemonSet's pod by force."""
+    identity = dict.fromkeys(["name", "namespace", "uid"], (str, ""))
+    metadata = pytest.importorskip("pydantic").create_model("Meta", **identity, owner_references=(list, missing))
+    body = pod("agent", "DaemonSet")
+    with pytest.raises(TypeError, match="not iterable"):
+        pods_to_evict([body | {"metadata": metadata.model_validate(body["metadata"])}], force=True)
+
+
+def verdict_of_selector(selector, **defaults):
+    """Return the verdict for a pod `app=web`, if a blocking PDB's selector is read into a Struct with these fields."""
+    model = make("msgspec", **{name: (object, default) for name, default in defaults.items()})
+    spec = {"selector": msgspec.convert(selector, model)}
+    budget = {"metadata": pod("db")["metadata"], "spec": spec, "status": {"disruptionsAllowed": 0}}
+    return verdicts(budget, [pod("web", labels={"app": "web"})])[0]
+
+
+@pytest.mark.parametrize(
+    ("declared", "selector"),
+    [
+        ("match_labels", {"matchExpressions": [{"key": "app", "operator": "In", "values": ["db"]}]}),
+        ("matchLabels", {"matchExpressions": [{"key": "db", "operator": "Exists"}]}),
+        ("match_expressions", {"matchLabels": {"app": "db"}}),
+    ],
+)
+def test_partial_selector_that_looks_empty_is_unknown(declared, selector):
+    """When the only field that a selector's class declares is `UNSET`, it should not select every pod."""
+    assert verdict_of_selector(selector, **{declared: UNSET}) == "unknown"
+
+
+@pytest.mark.parametrize(("app", "verdict"), [("web", "blocked"), ("db", "allowed")])
+def test_partial_selector_with_labels_is_used(app, verdict):
+    """When the only field that a selector's class declares has a value, it should match pods by that value."""
+    assert verdict_of_selector({"matchLabels": {"app": app}}, match_labels=UNSET) == verdict
+
+
+@pytest.mark.parametrize("selector", [{}, {"matchLabels": {}}, {"matchExpressions": []}])
+@pytest.mark.parametrize(("labels", "expressions"), [*product([UNSET, None], repeat=2)])
+def test_empty_selector_of_a_complete_class_blocks(selector, labels, expressions):
+    """When a selector is empty and its class declares both fields, it should select every pod."""
+    assert verdict_of_selector(selector, match_labels=labels, match_expressions=expressions) == "blocked"
