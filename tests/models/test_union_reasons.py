@@ -67,6 +67,13 @@ def test_reason_beside_a_branch_for_certain_strings(library, strings):
         assert problem_of(library, branches, value).reason == problem_of(library, [meant], value).reason
 
 
+@pytest.mark.parametrize(("meant", "value"), [(int, "10s"), (int, []), (float, "x"), (bool, "maybe"), (str, 1)])
+def test_reason_does_not_ask_for_null(meant, value):
+    """When None is a branch of its own, as with `SkipJsonSchema`, it should give the reason of the other branch."""
+    null = pytest.importorskip("pydantic.json_schema").SkipJsonSchema[None]
+    assert problem_of("pydantic", [meant, null], value).reason == problem_of("pydantic", [meant], value).reason
+
+
 def test_each_branch_reads_the_value_once(monkeypatch):
     """When no branch accepts a value, it should choose the reason without reading the value again."""
     branches = constrained("attrs").values()
