@@ -30,7 +30,7 @@ def as_string(value: Any) -> str:
 
 
 def none_if_missing(value: Any) -> Any:
-    """Return None in place of pydantic's `MISSING`, which is truthy, and any other value as it is.
+    """Return None in place of a sentinel such as pydantic's truthy `MISSING`, and any other value as it is.
 
     `read` must not do this for every field, because an attribute that lacks its alias is `MISSING` too. If that were
     `owner_references`, then `force=True` would select a DaemonSet's pod.
@@ -69,7 +69,7 @@ def _is_struct(holder: Any) -> bool:
 
 
 def _is_msgspec_unset(value: Any) -> bool:
-    return type(value).__name__ == "UnsetType"  # this also matches another library's class of that name
+    return type(value).__name__ == "UnsetType"  # by name, so another library's `UnsetType` counts as absent too
 
 
 def unwrap(holder: Any) -> Any:

@@ -69,7 +69,7 @@ async def test_advice_without_a_status_subresource(core, caplog, verb):
             }
             await getattr(context, verb)(*arguments[verb])
             assert await is_seen(place, gadgets, name) == (condition is READY_DICT)
-    assert "Without that subresource, or in another list, write a dict" in advice(caplog)
+    assert "Without that subresource, or outside status.conditions, write the whole list as dicts" in advice(caplog)
 
 
 async def test_advice_for_another_list(core, caplog):

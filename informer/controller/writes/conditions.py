@@ -18,7 +18,7 @@ class Condition:
 
     A call such as `patch_status({}, condition)` converts `status` to a string, and adds `observedGeneration` and
     `lastTransitionTime`. The time changes only when `status` changes. A `Condition` that is nested in a patch or another
-    body is written unconverted, so `kubectl wait` cannot read it.
+    body is sent unconverted, so either the API server rejects it, or `kubectl wait` cannot read it.
 
     Attributes:
         type: The name of the condition, such as `Ready`. It replaces the stored condition of the same type.
