@@ -7,7 +7,7 @@ import tracemalloc
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from informer.codec import brackets
@@ -199,3 +199,37 @@ def test_depth_ignores_brackets_in_strings(value: object) -> None:
     text, depth = json.dumps([value]).encode(), depth_of([value])
     assert brackets.deeper_than(depth - 1, text)
     assert not brackets.deeper_than(depth, text)
+
+
+def scanned_end(data, stops):
+    """Where the scanner finds the end of the first element, if the data arrives up to each of these offsets in turn."""
+    scanner = brackets.Scanner()
+    return next((scanner.at for stop in stops if scanner.find_end(data, stop)), None)
+
+
+@given(VALUES.flatmap(written), st.sampled_from([b"]", b',{"next":"]"}]']))
+@example(r'{"a":["}],","\"]","\\",{"\u005d\\\"":"[{é"}]}', b"]")
+@example(r'"\\\",]"', b"]")
+def test_scanner_finds_the_same_end_wherever_a_chunk_stops(text, rest):
+    """When a chunk stops at any byte of an element, even inside a string or an escape, the scanner should find the
+    element's end.
+    """
+    element = text.encode()
+    data = bytearray(element + rest)
+    for stop in range(len(data)):
+        assert scanned_end(data, [stop, len(data)]) == len(element), stop
+    for size in (1, 2, 3, 7):
+        assert scanned_end(data, range(size, len(data) + size, size)) == len(element), size
+
+
+@pytest.mark.parametrize("unit", [b"\\n", b'","'], ids=["escapes", "strings"])
+@pytest.mark.parametrize("first_stop", [0, 1_000_001])
+def test_scanner_needs_constant_memory(unit, first_stop):
+    """When an element has a million escapes or strings, the scanner should keep no backtracking state for them."""
+    data = bytearray(b'["' + unit * 1_000_000 + b'"],')
+    tracemalloc.start()
+    try:
+        assert scanned_end(data, [first_stop, len(data)]) == len(data) - 1
+        assert tracemalloc.get_traced_memory()[1] < 500_000
+    finally:
+        tracemalloc.stop()
