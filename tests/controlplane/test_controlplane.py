@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -34,7 +35,9 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     directory = tmp_path / "programs"
     directory.mkdir()
     for name in ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"):
-        (directory / name).write_text(f"#!{sys.executable}\n" + (_ETCD if name == "etcd" else "exit('unknown flag')"))
+        # A shebang cannot name an interpreter whose path has a space.
+        command = shlex.join([sys.executable, "-c", _ETCD if name == "etcd" else "exit('unknown flag')"])
+        (directory / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (directory / name).chmod(0o755)
     monkeypatch.setenv("KUBERNETES_BIN", str(directory))
     return directory

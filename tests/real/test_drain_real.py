@@ -7,6 +7,7 @@ import json
 import logging
 import re
 import runpy
+import shlex
 import sys
 from datetime import UTC, datetime
 from itertools import groupby
@@ -336,7 +337,7 @@ async def test_drain_command_accepts_kubectl_names_and_flags(pool: Pool) -> None
     spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": pool.template("agent")}
     await pool.cluster.create(DAEMON_SETS, {"metadata": {"name": "agent", "namespace": pool.namespace}, "spec": spec})
     await pool.status(DAEMON_SETS, "agent", numberReady=2)
-    command, selector = f"{sys.executable} -m informer drain", f"-l retire={pool.namespace}"
+    command, selector = f"{shlex.quote(sys.executable)} -m informer drain", f"-l retire={pool.namespace}"
     refused = await pool.cluster.shell(f"{command} {selector} 2>&1; test $? = 1")
     assert (refused.count("--ignore-daemonsets"), len(await pool.pods(*nodes))) == (2, 4)
     await pool.cluster.shell(refused.rpartition("run: ")[2])
