@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 import threading
 from datetime import UTC, datetime, timedelta
@@ -14,7 +15,7 @@ import pytest
 
 from eviction import BudgetIndex, EvictionThrottle, PassResults, Refusal, RefusalKind, Requeue
 from informer.resources import NODES, PODS
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, faults
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.blocking.support import eventually
 from tests.clients import needs_official, official_client
@@ -301,3 +302,36 @@ def test_permit_that_is_never_returned_delays_the_retries():
         if throttle.acquire("node"):
             attempts.append(second)
     assert attempts == [0, 120, 240]
+
+
+@needs_official
+@pytest.mark.parametrize("cause", ["closed PDB", "two PDBs", "lost response"])
+def test_one_pass_logs_the_rejected_pod_once(cause, caplog):
+    """When an eviction fails, `one_pass` and `evict` should log one line, which names the pod and its namespace once."""
+    from kubernetes.client import CoreV1Api
+
+    with FakeApiServer([PODS, BUDGETS]) as server, official_client(server.url) as client:
+        FakeEvictions(server)
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        server.create(PODS, pod("web-1", "node-1") | {"status": status})
+        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
+        if cause == "two PDBs":
+            server.create(BUDGETS, budget("other", {"app": "web"}, namespace="shop", allowed=1))
+        if cause == "lost response":
+            server.faults.add(lambda request: request.method == "POST", faults.NoAnswer(faults.End.RESET), times=None)
+        evict = partial(program("throttle", "evict")["evict"], CoreV1Api(client))
+        program("throttle", "one_pass")["one_pass"]({"node-1": started(0)}, evict, EvictionThrottle())
+        ((_, refusal),) = evict_with_pods()(CoreV1Api(client), "node-1")
+    kinds = {"closed PDB": "budget", "two PDBs": "several-budgets", "lost response": "transient"}
+    assert refusal.kind == kinds[cause]
+    # The line adds no claim such as "not evicted", which would be false after a lost response.
+    assert caplog.messages == [f"node-1: shop/web-1: {refusal.message}"]
+    assert "web-1" not in refusal.message
+
+
+@needs_official
+def test_evict_promptly_logs_each_rejected_pod_once(caplog):
+    """When `evict` is changed for `evict_promptly`, each rejection should still give one line that names the pod once."""
+    OwnClient(opens_at=3).run()
+    lines = [record.message for record in caplog.records if record.name == "drains"]
+    assert [re.findall(r"shop/\w+", line) for line in lines] == [["shop/a"], ["shop/b"]]

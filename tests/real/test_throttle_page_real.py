@@ -121,3 +121,23 @@ async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: C
         return [key.split("/")[1].partition("-")[0] for key in await pool.pods(node)] == ["blocked"]
 
     await wait_until(only_the_blocked_pod_is_left)
+
+
+@pytest.mark.parametrize("kind", ["budget", "several-budgets"])
+async def test_log_names_the_blocked_pod_once(core, kind, caplog):
+    """When a pod is under a closed PDB or under two, `one_pass` should log one line that names it and its namespace."""
+    kubernetes = pytest.importorskip("kubernetes")
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1)
+    await pool.budget("web", 0)
+    if kind == "several-budgets":
+        second = {"metadata": {"name": "all", "namespace": pool.namespace}, "spec": {"selector": {}, "minAvailable": 0}}
+        await core.create(POD_DISRUPTION_BUDGETS, second)
+    one_pass, throttle = program("throttle", "one_pass")["one_pass"], EvictionThrottle(clock=lambda: 0.0)
+    with kubernetes.config.new_client_from_config(str(core.kubeconfig)) as client:
+        evict = partial(program("throttle", "evict")["evict"], kubernetes.client.CoreV1Api(client))
+        await asyncio.to_thread(one_pass, {node: datetime.now(UTC)}, evict, throttle)
+    (key,) = await pool.pods(node)
+    assert throttle.peek(node).refusal.kind == kind
+    assert [record.message.count(key) for record in caplog.records if record.name == "drains"] == [1]
