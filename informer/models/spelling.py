@@ -154,3 +154,14 @@ def warn_of_timedelta(attribute: str) -> None:
         "%s is a timedelta, which its library reads as ISO 8601 (PT10M). For Go's 10m, declare it as informer.Duration",
         attribute,
     )
+
+
+@lru_cache(4096)  # Each informer, scan and wait describes its model again.
+def warn_once_of_ignored_type(cls: type, attribute: str) -> None:
+    """Warn that an attrs attribute has a `type=` that is not a plain class."""
+    _log.warning(
+        "%s.%s receives unvalidated JSON, because a type= that is not a plain class is ignored. To keep these values,"
+        " remove type=. To enforce the type, move it into an annotation and keep the rest of the declaration. Objects"
+        " that violate it are then quarantined, and the classes in it replace dicts and drop undeclared fields",
+        *(cls.__name__, attribute),
+    )
