@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from informer.core.arguments import describe_argument, require_seconds
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
+from informer.core.portable_timeout import portable
 from informer.core.tasks import create_task
 from informer.core.versions import is_decimal
 from informer.health.status import ConnectionStatus
@@ -70,7 +71,7 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
     assert connection is not None
     refused = _count_refusals(connection, _REFUSALS if timeout is not None else _REFUSALS | {404})
     try:
-        async with asyncio.timeout(timeout):
+        async with portable(asyncio.timeout(timeout)):
             await cache.wait(lambda: cache.readable or cache.ended or (refused() and not cache.synced))
     except TimeoutError:
         # On a busy event loop, the sync can complete after the timeout has fired, but before this task resumes.
@@ -132,7 +133,7 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float) ->
         )
     wanted = int(resource_version)
     try:
-        async with asyncio.timeout(timeout):
+        async with portable(asyncio.timeout(timeout)):
             await scope.cache.wait(lambda: scope.cache.ended or scope.cache.reached(wanted))
     except TimeoutError:
         here = f"{scope.name} is at version {scope.cache.version or 'none'}"
@@ -172,7 +173,7 @@ async def for_object(
         return found or cache.ended
 
     try:
-        async with asyncio.timeout(timeout) as timer:
+        async with portable(asyncio.timeout(timeout)) as timer:
             await cache.wait(reached, key=key)
     except TimeoutError:
         if not timer.expired():  # the predicate raised this error

@@ -230,6 +230,16 @@ async def test_early_interrupt_reports_evictions_in_progress(
     assert (len(server.evicted), "not begun" in said, "(terminating)" in said) == (1, False, True), said
 
 
+async def test_interrupt_suggests_uncordon_if_the_server_does_not_respond(server, cli):
+    """When `drain` is interrupted and its last read of the nodes times out, it should still say how to uncordon them."""
+    server.pod("n0", stops_after=None)
+    server.later(1, lambda: server.faults.add(match(), faults.NoAnswer(), times=None))
+    server.later(2, signal.raise_signal, signal.SIGTERM)
+    outcome = await asyncio.create_task(cli("drain", "n0"))
+    assert outcome.err.splitlines()[-1] == "1 node may be cordoned. To undo that, run: kubectl uncordon n0"
+    assert outcome.code == 143
+
+
 async def test_sigterm_before_the_drain_changes_nothing(server: Simulation, cli: Cli) -> None:
     """When the `drain` command receives SIGTERM while it is still listing the nodes, it should exit with 143 and change
     nothing in the cluster.

@@ -11,7 +11,7 @@ from informer import InformerOptions
 from informer.controller import LeaderElector, Manager
 from informer.testing import faults, match
 from tests.controller.managing import managing
-from tests.controller.operating import LEASES, WEBSITES, operating, website
+from tests.controller.operating import EVENTS, LEASES, WEBSITES, operating, website
 
 
 @pytest.mark.parametrize("renew_deadline", [10, 100])
@@ -40,6 +40,32 @@ async def test_lease_release_timeout_at_shutdown_is_not_fatal(server, renew_dead
             await asyncio.wait([running], timeout=11)
             assert running.cancelled()
     assert fatal == []
+
+
+async def test_lease_is_released_after_the_event_flush_times_out(server):
+    """When a cancelled task stops a manager whose last Event gets no response, the manager should give up on the Event,
+    release its Lease, and close its connections.
+    """
+
+    async def reconcile(_obj, context):
+        context.event("Seen", "the Website was reconciled")
+
+    async def operate():
+        async with managing(server.api_client(), elect=True) as manager:
+            manager.controller(manager.factory.informer(WEBSITES), reconcile)
+            await asyncio.Event().wait()
+
+    async def cancel_and_hang(_exchange, _proceed):
+        operator.cancel()
+        await asyncio.Event().wait()
+
+    server.create(WEBSITES, website())
+    server.faults.add(match("create", EVENTS), cancel_and_hang)
+    operator = asyncio.create_task(operate())
+    await asyncio.wait([operator], timeout=10)
+    assert operator.cancelled()
+    assert server.get(LEASES, "test", namespace="default")["spec"]["holderIdentity"] == ""
+    await server.wait_until(lambda: server.open_connections == 0)
 
 
 async def test_standby_that_lost_the_race_releases_nothing(server, caplog):

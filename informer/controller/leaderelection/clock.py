@@ -8,6 +8,8 @@ import time
 
 _NOISE_SECONDS = 0.1
 """Smaller differences between the two system clocks are ignored, because they cannot be read at the same instant."""
+_CLOCK_BOOTTIME = 7
+"""Linux's ID of the clock that includes suspended time. Some of conda's builds lack `time.CLOCK_BOOTTIME`."""
 
 
 class LeaseClock:
@@ -41,7 +43,7 @@ def _suspended_since_boot() -> float:
     On Windows this is 0, because `time.monotonic` already includes suspended time.
     """
     if sys.platform == "linux":
-        elapsed = time.clock_gettime(time.CLOCK_BOOTTIME)
+        elapsed = time.clock_gettime(_CLOCK_BOOTTIME)
     elif sys.platform == "darwin":
         # On macOS, `time.monotonic` uses a different clock, which stops during sleep.
         elapsed = time.clock_gettime(time.CLOCK_MONOTONIC)

@@ -39,6 +39,7 @@ from informer.controller.names import require_lease_name
 from informer.core import logs
 from informer.core.arguments import require_seconds, require_string
 from informer.core.errors import ApiError, InformerError
+from informer.core.portable_timeout import portable
 from informer.core.resource import require_namespace
 from informer.core.tasks import TaskGroup, create_task
 
@@ -266,7 +267,7 @@ class LeaderElector:
         )
         renewals = create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
-            async with leadership.timeout:
+            async with portable(leadership.timeout):
                 leadership.renewed(sent_at)
                 yield leadership
         except Exception as error:

@@ -17,6 +17,7 @@ from informer.client.lister_watcher import CallsApi
 from informer.controller.leaderelection.clock import LeaseClock
 from informer.core import logs
 from informer.core.errors import ApiError, is_gone
+from informer.core.portable_timeout import portable
 from informer.core.resource import Resource
 
 Record: TypeAlias = Mapping[str, Any]
@@ -128,7 +129,7 @@ class Lease:
         clock, reason = asyncio.get_running_loop().time, "no answer"
         end = clock() + self._release_timeout
         try:
-            async with asyncio.timeout_at(end):
+            async with portable(asyncio.timeout_at(end)):
                 while self._written:
                     try:
                         if await self._release():

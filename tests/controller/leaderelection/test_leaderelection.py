@@ -609,6 +609,18 @@ async def test_lost_lease_is_raised_despite_a_swallowed_cancellation(
     assert error is None or caught.value.__cause__ is error
 
 
+async def test_cancelled_leader_reports_a_release_that_times_out(server, api, caplog):
+    """When a leader is cancelled and the release of its Lease gets no response, it should log that, close its
+    connections, and end as cancelled.
+    """
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(1)
+        server.faults.add(match(), faults.NoAnswer(), times=None)
+    assert leader.task.cancelled()
+    assert "was not released, and runs out in 15 s" in caplog.text
+    await server.wait_until(lambda: server.open_connections == 0)
+
+
 async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiServer, api: Any) -> None:
     """When the leader loses its Lease, `async with elector.lead()` should raise NotLeaderError with no chained
     exception. The CancelledError that interrupts the leader's work is an internal detail.
@@ -869,3 +881,16 @@ async def test_leader_survives_a_short_suspension_unless_renewals_are_failing(
         suspend(monkeypatch, 5)
         await asyncio.sleep(3.2)
         assert leader.until is not None
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
+async def test_suspension_is_noticed_without_the_boottime_constant(api, monkeypatch):
+    """When Python was built without `time.CLOCK_BOOTTIME`, the elector should lead, and still notice a suspension."""
+    boottime, read = getattr(time, "CLOCK_BOOTTIME", 7), time.clock_gettime
+    monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
+    with pytest.raises(NotLeaderError, match="suspended for 3600 s"):
+        async with LeaderElector(api, "operator").lead() as leadership:
+            await asyncio.sleep(60)
+            leadership.check()
+            monkeypatch.setattr(time, "clock_gettime", lambda clock: read(clock) + 3600 * (clock == boottime))
+            await asyncio.sleep(3)
