@@ -34,7 +34,8 @@ jobs:
         with:
           python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2
-      # Without micromamba or promtool, .ci/run would leave out the checks that need them.
+      # Without micromamba or promtool, .ci/run would leave out the checks that need them, such as the quick tests on
+      # conda-forge's Python 3.11.0.
       - run: micromamba --version
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends prometheus
       - run: .ci/run
