@@ -91,6 +91,9 @@ class SchemaCheck:
 
     Create it with `checks.schema`, which describes the argument and the exceptions.
 
+    It rejects two kinds of value that Kubernetes 1.34 accepts: an `int32` that is out of range, such as a large AS
+    number, and a value whose validity depends on an `unjudged` constraint inside `oneOf` or `not`.
+
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
         unjudged: Descriptions of the constraints that this check does not evaluate: CEL rules, and patterns and
