@@ -13,7 +13,7 @@ from tests.real.test_write_mistakes_real import new_resource
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 LINE = "A line of ordinary text, long\n"
-DASHBOARD = json.dumps([{"title": "Requests", "targets": [{"expr": "up"}]}] * 11_500)
+DASHBOARD = json.dumps({"panels": [{"id": number, "title": "Requests"} for number in range(17_000)]})
 
 
 async def assert_synced_whole(core, resource, contents):
