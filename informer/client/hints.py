@@ -18,6 +18,7 @@ from attrs import define, field, frozen
 
 from informer.client.discovery import Discovery, Kind
 from informer.core.errors import ApiError
+from informer.core.portable_timeout import portable
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
 
@@ -69,7 +70,7 @@ def similar_plural(plural: str, served: Iterable[str]) -> str | None:
 
 async def _find_hint(api: Any, resource: Resource) -> _Hint:
     with suppress(ApiError, TimeoutError):
-        async with asyncio.timeout(_DISCOVERY_SECONDS):
+        async with portable(asyncio.timeout(_DISCOVERY_SECONDS)):
             if hint := await _from_discovery(Discovery(api), resource):
                 return hint
     return _from_built_in_kinds(resource) or _general_advice(resource)

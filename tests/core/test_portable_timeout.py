@@ -3,9 +3,10 @@
 import asyncio
 
 import pytest
+from kubernetes_asyncio.client import CoreV1Api
 
 from eviction import Deadline, EvictionThrottle, PodRef, RefusalKind, evict, evict_node, uncordon
-from informer import ApiError, ApiListerWatcher, SharedInformer, SyncError, wait_for_deletion
+from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, SyncError, connect, wait_for_deletion
 from informer.controller import LeaderElector, NotLeaderError
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults, match
@@ -56,6 +57,35 @@ async def test_uncordon_raises_its_api_error(server, api):
     error = await after_cancellation(uncordon(api, "node"))
     assert isinstance(error, ApiError)
     assert error.reason == "Timeout"
+
+
+async def test_own_request_raises_its_timeout(server, tmp_path):
+    """When a cancelled task's own request through a client from `connect` times out, it should get a TimeoutError."""
+    async with connect(kubeconfig=server.kubeconfig(tmp_path / "kubeconfig")) as api:
+        stop_responding(server)
+        deleting = CoreV1Api(api).delete_namespaced_pod("web", "shop", _request_timeout=10)
+        assert isinstance(await after_cancellation(deleting), TimeoutError)
+
+
+@pytest.mark.parametrize(
+    ("fault", "status"),
+    [
+        (faults.NoAnswer(), 0),
+        (faults.Script(b"{", faults.End.STALL), 0),
+        (faults.Script(b"{", faults.End.STALL, status=503), 503),
+        (faults.status_answer(404, "NotFound", "the server could not find the requested resource"), 404),
+    ],
+    ids=["no response", "stalled list", "stalled error", "stalled discovery"],
+)
+async def test_list_raises_its_own_error(server, api, fault, status):
+    """When any step of a cancelled task's list times out, it should get the error of the list, or of its wait."""
+    server.faults.add(match("list"), fault, times=None)
+    stop_responding(server)
+    error = await after_cancellation(ApiListerWatcher(api, PODS).list(ListOptions()))
+    assert isinstance(error, ApiError)
+    assert error.status == status
+    waiting = wait_for_deletion(api, PODS, "web", namespace="shop", timeout=0)
+    assert isinstance(await after_cancellation(waiting), SyncError)
 
 
 async def test_evict_returns_its_refusal(server, api):
