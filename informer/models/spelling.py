@@ -160,8 +160,9 @@ def warn_of_timedelta(attribute: str) -> None:
 def warn_once_of_ignored_type(cls: type, attribute: str) -> None:
     """Warn that an attrs attribute has a `type=` that is not a plain class."""
     _log.warning(
-        "%s.%s receives unvalidated JSON, because a type= that is not a plain class is ignored. To keep these values,"
-        " remove type=. To enforce the type, move it into an annotation and keep the rest of the declaration. Objects"
-        " that violate it are then quarantined, and the classes in it replace dicts and drop undeclared fields",
+        "%s.%s receives plain JSON, because a type= that is not a plain class is ignored. To keep these values, remove"
+        " type=. To enforce the type, move it into an annotation, keep the rest of the declaration, and test the"
+        " program: invalid objects are then quarantined, and values are converted. For example, bytes are decoded from"
+        " base64, and dicts become instances with only their declared fields",
         *(cls.__name__, attribute),
     )

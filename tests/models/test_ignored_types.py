@@ -45,7 +45,7 @@ each_style = pytest.mark.parametrize(
 
 def warned(caplog):
     """The attribute that each warning names."""
-    return [line.split()[0] for line in caplog.messages if "receives unvalidated JSON" in line]
+    return [line.split()[0] for line in caplog.messages if "receives plain JSON" in line]
 
 
 @each_style
@@ -141,6 +141,13 @@ def test_container_converter_does_not_hide_the_warning(container, caplog):
     assert warned(caplog) == ["Spec.value"]
 
 
+def test_validator_still_checks_the_plain_json(caplog):
+    """When such an attribute has a validator, it should run. The warning stays, because it may check anything."""
+    model = with_ib(type=OPTIONAL_BOOL, validator=attrs.validators.instance_of(bool))
+    assert named(model, {"value": "false"}) == [("value", '"false"')]
+    assert warned(caplog) == ["Spec.value"]
+
+
 def test_make_class_warns_only_if_it_creates_no_annotation(caplog):
     """When `make_class` turns `type=` into an annotation, as it does from attrs 24.1 on, the type should be enforced."""
     model = attr.make_class("Spec", {"value": attr.ib(type=OPTIONAL_BOOL)})
@@ -154,6 +161,7 @@ def test_make_class_warns_only_if_it_creates_no_annotation(caplog):
 def test_advice_has_the_effects_that_the_warning_names(declare, caplog):
     """When `type=` is removed, the values should stay. When it becomes an annotation, it should be enforced."""
     assert read(declare(), {"value": ENV}).value == ENV
+    assert read(declare({"value": list[bytes]}), {"value": ["YQ=="]}).value == [b"a"]
     annotated = declare({"value": list[Env]})
     assert read(annotated, {"value": ENV}).value == [Env("A")]
     assert named(annotated, {"value": [{"name": 1}]}) == [("value[0].name", "1")]
