@@ -231,6 +231,21 @@ async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tm
     assert [record.levelname for record in caplog.records] == ["WARNING"] * 2, "the failure and the recovery"
 
 
+async def test_disabled_debug_level_does_not_repeat_warnings(caplog) -> None:
+    """When a logger's level is DEBUG but `logging.disable` turns that level off, repeated waits should warn once."""
+    caplog.set_level(logging.DEBUG, "informer")
+    logging.disable(logging.DEBUG)
+    try:
+        async with serving_a_job() as (server, api):
+            server.forbid(JOBS)
+            for _ in range(2):
+                with pytest.raises(SyncError):
+                    await wait_for(api, JOBS, "migrate", bool, namespace="shop", timeout=60)
+    finally:
+        logging.disable(logging.NOTSET)
+    assert caplog.text.count("failure 1 in a row") == 1
+
+
 async def test_repeated_waits_log_the_same_warning_once_a_minute(caplog) -> None:
     """When repeated `wait_for` calls run into the same API error, the warning about it should be logged only once a
     minute, unless DEBUG logging is enabled.
