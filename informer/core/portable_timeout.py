@@ -18,6 +18,8 @@ def portable(timeout: asyncio.Timeout) -> AbstractAsyncContextManager[asyncio.Ti
 
 
 class _Backport:
+    """Counts the task's cancellations on entry, and raises TimeoutError if only the timeout has added one since."""
+
     def __init__(self, timeout: asyncio.Timeout) -> None:
         self._timeout = timeout
 
@@ -31,7 +33,8 @@ class _Backport:
     async def __aexit__(
         self, et: type[BaseException] | None, error: BaseException | None, tb: TracebackType | None
     ) -> None:
-        with suppress(TimeoutError):  # It is raised below, with its cause.
+        # An expired timeout withdraws its own cancellation here. Its TimeoutError is raised below, with a cause.
+        with suppress(TimeoutError):
             await self._timeout.__aexit__(et, error, tb)
         if self._task.cancelling() > self._earlier_cancellations:
             return  # Other code has cancelled the block, which takes precedence.
