@@ -274,6 +274,7 @@ def test_remove_informer_stops_only_that_informer(server, factory, pods):
     The factory's other informers should keep running.
     """
     other, threads = factory.informer(PODS, namespace="default"), Calls()
+    other.wait_for_sync()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()))
     thread = threads.next()
     with pods.changes() as changes:
