@@ -15,6 +15,7 @@ from attrs import Factory, define, frozen
 from informer.core.arguments import require_member, require_string
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
+from informer.core.portable_timeout import portable
 from informer.core.resource import Resource, require_namespace
 from informer.core.selectors import compile_field_selector, compile_label_selector
 from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
@@ -308,7 +309,7 @@ class FakeListerWatcher:
                 yield Bookmark(str(watch.position))
             if not served.table.since(watch.position) and not watch.signals:
                 try:
-                    async with asyncio.timeout_at(min(end, next_bookmark)):
+                    async with portable(asyncio.timeout_at(min(end, next_bookmark))):
                         await watch.changed.wait()
                 except TimeoutError:
                     pass

@@ -1,17 +1,32 @@
 """Timeouts that expire while a cancelled task cleans up. Before Python 3.11.3, asyncio takes them for a cancellation."""
 
 import asyncio
+import json
 
 import pytest
 from kubernetes_asyncio.client import CoreV1Api
 
-from eviction import Deadline, EvictionThrottle, PodRef, RefusalKind, evict, evict_node, uncordon
-from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, SyncError, connect, wait_for_deletion
+from eviction import Deadline, Drainer, EvictionThrottle, PodRef, RefusalKind, evict, evict_node, uncordon
+from informer import (
+    ApiError,
+    ApiListerWatcher,
+    ConfigError,
+    InformerFactory,
+    ListOptions,
+    ListWatch,
+    Resource,
+    SharedInformer,
+    SyncError,
+    WatchOptions,
+    connect,
+    wait_for_deletion,
+)
 from informer.controller import LeaderElector, NotLeaderError
 from informer.resources import NODES, PODS
-from informer.testing import FakeApiServer, faults, match
+from informer.testing import FakeApiServer, FakeDeployment, FakeListerWatcher, faults, match
 from tests.controller.operating import LEASES
 
+ATTACHMENTS = Resource("storage.k8s.io", "v1", "volumeattachments", kind="VolumeAttachment", namespaced=False)
 POD = {"metadata": {"name": "web", "namespace": "shop", "uid": "1"}}
 
 
@@ -30,6 +45,16 @@ async def api(server):
 
 def stop_responding(server):
     server.faults.add(match(), faults.NoAnswer(), times=None)
+
+
+async def hang(*_, **__):
+    await asyncio.Event().wait()
+
+
+async def watch_for_five_seconds(source):
+    page = await source.list(ListOptions())
+    async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=5)) as events:
+        return [event async for event in events]
 
 
 async def after_cancellation(cleanup, *, cancel_again_in=None):
@@ -150,3 +175,105 @@ async def test_lost_lease_is_raised_after_an_earlier_cancellation(server, api):
             await asyncio.sleep(60)
 
     assert isinstance(await after_cancellation(lead()), NotLeaderError)
+
+
+@pytest.mark.parametrize(
+    ("unanswered", "has_pod", "seconds", "request_timeout"),
+    [
+        (match(), True, 5, None),
+        (match("list"), True, None, 5),
+        (match("create"), True, 5, None),
+        (match(resource=ATTACHMENTS), False, None, None),
+    ],
+    ids=["node", "pods", "eviction", "volumes"],
+)
+async def test_drain_step_returns_its_report(unanswered, has_pod, seconds, request_timeout):
+    """When a cancelled task's `Drainer.step` gets no response, it should get the same report as any other task."""
+
+    async def step():
+        async with FakeApiServer([NODES, PODS, ATTACHMENTS]) as server, server.api_client() as api:
+            server.create(NODES, {"metadata": {"name": "node"}})
+            if has_pod:
+                server.create(PODS, POD | {"spec": {"nodeName": "node"}})
+            server.faults.add(unanswered, faults.NoAnswer(), times=None)
+            clock = asyncio.get_running_loop().time
+            async with InformerFactory(api) as factory:
+                drainer = Drainer(factory, wake=print, force=True, request_timeout=request_timeout, volume_timeout=10)
+                return (await drainer.step("node", deadline=Deadline(seconds, clock(), clock))).message
+
+    assert await after_cancellation(step()) == await step()
+
+
+async def test_401_is_reported_if_on_unauthorized_hangs(server, api):
+    """When `on_unauthorized` times out in a cancelled task, a list and a drain should still report the 401."""
+    server.faults.add(match(), faults.status_answer(401, "Unauthorized", "Unauthorized"), times=None)
+    error = await after_cancellation(ApiListerWatcher(api, PODS, on_unauthorized=hang).list(ListOptions()))
+    assert error.status == 401
+    async with InformerFactory(api, on_unauthorized=hang) as factory:
+        progress = await after_cancellation(Drainer(factory, wake=print).step("node"))
+    assert "401" in progress.problem
+
+
+@pytest.mark.parametrize(
+    ("user", "login", "message"),
+    [
+        (
+            {"exec": {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "login"}},
+            "informer.client.connection.exec_plugin._run",
+            "gave no answer",
+        ),
+        ({"auth-provider": {"name": "gcp"}}, "kubernetes_asyncio.config.load_kube_config_from_dict", "TimeoutError"),
+    ],
+    ids=["exec", "gcp"],
+)
+async def test_connect_raises_its_config_error(server, tmp_path, monkeypatch, user, login, message):
+    """When a cancelled task's login times out, it should get a ConfigError."""
+    path = server.kubeconfig(tmp_path / "kubeconfig")
+    content = json.loads(path.read_text())
+    content["users"][0]["user"] = user
+    path.write_text(json.dumps(content))
+    monkeypatch.setattr(login, hang)
+
+    async def log_in():
+        async with connect(kubeconfig=path):
+            pass
+
+    error = await after_cancellation(log_in())
+    assert isinstance(error, ConfigError)
+    assert message in str(error)
+
+
+async def test_watch_raises_its_own_error(server, api):
+    """When a cancelled task's watch stalls inside a proxy's error message, it should get an ApiError."""
+    server.faults.add(match("watch"), faults.Script(b"upstream failed\n", faults.End.STALL))
+    assert isinstance(await after_cancellation(watch_for_five_seconds(ApiListerWatcher(api, PODS))), ApiError)
+
+
+async def test_list_watch_raises_its_timeout():
+    """When the list function of a cancelled task's `ListWatch` hangs, it should get a TimeoutError."""
+    source = ListWatch(PODS, hang, lambda _: None)
+    assert isinstance(await after_cancellation(source.list(ListOptions())), TimeoutError)
+
+
+async def test_fake_watch_ends_at_its_timeout():
+    """When a cancelled task watches a `FakeListerWatcher`, the watch should end normally at its timeout."""
+    assert await after_cancellation(watch_for_five_seconds(FakeListerWatcher(PODS))) == []
+
+
+async def test_fake_server_wait_raises_its_timeout(server):
+    """When a cancelled test waits in vain for a condition on the fake server, it should get a TimeoutError."""
+    assert isinstance(await after_cancellation(server.wait_until(lambda: False, timeout=5)), TimeoutError)
+
+
+async def test_fake_deployment_reports_a_replica_that_does_not_stop():
+    """When a cancelled test stops a `FakeDeployment` whose replica keeps running, it should get a TimeoutError."""
+
+    async def operate(manager):
+        async with manager:
+            await manager.run()
+        await hang()
+
+    async with FakeApiServer([]) as server:
+        deployment = FakeDeployment(server)
+        await deployment.start(operate, [])
+        assert isinstance(await after_cancellation(deployment.stop()), TimeoutError)

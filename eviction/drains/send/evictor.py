@@ -33,6 +33,7 @@ from eviction.drains.send.requests import Client, find_pods, remove_pod, run_all
 from eviction.metrics import EvictionMetrics, PartOfKey
 from eviction.send.evict import Outcome
 from informer.core.errors import ApiError
+from informer.core.portable_timeout import portable
 from informer.core.timers import EARLY
 
 _RETRIES_PER_SECOND: Final = 50
@@ -94,7 +95,7 @@ class Evictor:
         if keys:
             tried: set[PodState] = set()
             with suppress(TimeoutError):
-                async with asyncio.timeout(deadline.remaining()):
+                async with portable(asyncio.timeout(deadline.remaining())):
                     await run_all(self._evict_group(state, key, tried) for key in keys)
             decisions = self._decide_all(state)
         elif decisions and self._metrics is not None:

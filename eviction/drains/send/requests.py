@@ -26,6 +26,7 @@ from informer.client.http.transport import errors_as_api_error
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
+from informer.core.portable_timeout import portable
 from informer.core.resource import Resource
 from informer.core.tasks import TaskGroup
 from informer.listerwatcher import timeouts
@@ -165,7 +166,7 @@ async def _pages(
     all_pages = pages(source, ListOptions(), on_item)
     while True:
         try:
-            async with asyncio.timeout(limit):
+            async with portable(asyncio.timeout(limit)):
                 page = await anext(all_pages, None)
         except TimeoutError:
             raise ApiError(f"list {source.resource}: no answer within {limit:g} s", reason="Timeout") from None

@@ -23,6 +23,7 @@ import msgspec
 from informer.client.connection.kubeconfig import Cluster, Fields, Plugin, User
 from informer.client.connection.tls import read_authority
 from informer.codec import kube_yaml
+from informer.core.portable_timeout import portable
 
 SECONDS = 60.0
 """The number of seconds that a plugin may take."""
@@ -69,7 +70,7 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
         command = os.path.join(os.curdir, user.resolve(command))  # noqa: PTH118 - pathlib drops the dot
     seconds = SECONDS_AT_A_TERMINAL if os.isatty(0) or os.isatty(2) else SECONDS
     try:
-        async with asyncio.timeout(seconds):
+        async with portable(asyncio.timeout(seconds)):
             code, output = await _run([command, *(arg or "" for arg in plugin.args)], variables, interactive)
     except TimeoutError:
         raise user.error(f"{what} gave no answer within {seconds:g} s; run it by hand to see why") from None

@@ -15,6 +15,7 @@ from informer.client.connection.kubeconfig import Cluster, User
 from informer.client.connection.route import find_server
 from informer.client.connection.tls import Pem, read_pem
 from informer.client.connection.tokens import basic, bearer
+from informer.core.portable_timeout import portable
 
 
 @frozen
@@ -123,7 +124,7 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
         "contexts": [{"name": "-", "context": {"cluster": "-", "user": "-"}}],
     }
     try:
-        async with asyncio.timeout(exec_plugin.SECONDS):
+        async with portable(asyncio.timeout(exec_plugin.SECONDS)):
             await config.load_kube_config_from_dict(content, "-", client_configuration=settings)
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
