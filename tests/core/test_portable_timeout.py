@@ -14,7 +14,6 @@ from informer import (
     InformerFactory,
     ListOptions,
     ListWatch,
-    Resource,
     SharedInformer,
     SyncError,
     WatchOptions,
@@ -22,11 +21,10 @@ from informer import (
     wait_for_deletion,
 )
 from informer.controller import LeaderElector, NotLeaderError
-from informer.resources import NODES, PODS
+from informer.resources import NODES, PODS, VOLUME_ATTACHMENTS
 from informer.testing import FakeApiServer, FakeDeployment, FakeListerWatcher, faults, match
 from tests.controller.operating import LEASES
 
-ATTACHMENTS = Resource("storage.k8s.io", "v1", "volumeattachments", kind="VolumeAttachment", namespaced=False)
 POD = {"metadata": {"name": "web", "namespace": "shop", "uid": "1"}}
 
 
@@ -183,7 +181,7 @@ async def test_lost_lease_is_raised_after_an_earlier_cancellation(server, api):
         (match(), True, 5, None),
         (match("list"), True, None, 5),
         (match("create"), True, 5, None),
-        (match(resource=ATTACHMENTS), False, None, None),
+        (match(resource=VOLUME_ATTACHMENTS), False, None, None),
     ],
     ids=["node", "pods", "eviction", "volumes"],
 )
@@ -191,7 +189,7 @@ async def test_drain_step_returns_its_report(unanswered, has_pod, seconds, reque
     """When a cancelled task's `Drainer.step` gets no response, it should get the same report as any other task."""
 
     async def step():
-        async with FakeApiServer([NODES, PODS, ATTACHMENTS]) as server, server.api_client() as api:
+        async with FakeApiServer([NODES, PODS, VOLUME_ATTACHMENTS]) as server, server.api_client() as api:
             server.create(NODES, {"metadata": {"name": "node"}})
             if has_pod:
                 server.create(PODS, POD | {"spec": {"nodeName": "node"}})
@@ -215,24 +213,21 @@ async def test_401_is_reported_if_on_unauthorized_hangs(server, api):
 
 
 @pytest.mark.parametrize(
-    ("user", "login", "message"),
+    ("user", "message"),
     [
-        (
-            {"exec": {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "login"}},
-            "informer.client.connection.exec_plugin._run",
-            "gave no answer",
-        ),
-        ({"auth-provider": {"name": "gcp"}}, "kubernetes_asyncio.config.load_kube_config_from_dict", "TimeoutError"),
+        ({"exec": {"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "login"}}, "gave no answer"),
+        ({"auth-provider": {"name": "gcp"}}, "TimeoutError"),
     ],
     ids=["exec", "gcp"],
 )
-async def test_connect_raises_its_config_error(server, tmp_path, monkeypatch, user, login, message):
+async def test_connect_raises_its_config_error(server, tmp_path, monkeypatch, user, message):
     """When a cancelled task's login times out, it should get a ConfigError."""
     path = server.kubeconfig(tmp_path / "kubeconfig")
     content = json.loads(path.read_text())
     content["users"][0]["user"] = user
     path.write_text(json.dumps(content))
-    monkeypatch.setattr(login, hang)
+    monkeypatch.setattr("informer.client.connection.exec_plugin._run", hang)
+    monkeypatch.setattr("kubernetes_asyncio.config.load_kube_config_from_dict", hang)
 
     async def log_in():
         async with connect(kubeconfig=path):
