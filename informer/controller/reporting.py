@@ -50,6 +50,7 @@ class Reporter:
         `seconds` is its duration, `delay` is the time until the key is due again, and `deleted` says whether the
         object has been deleted since the reconcile began.
         """
+        __tracebackhide__ = self.sensitive  # as in `_log_failure`
         self.metrics.finished(_result_name(outcome), seconds)
         if isinstance(outcome, Exception):
             self._log_failure(item, outcome, writes, delay, deleted=deleted)
@@ -65,6 +66,9 @@ class Reporter:
     def _log_failure(
         self, item: WorkItem[str], error: Exception, writes: ReconcileWriter, delay: float | None, *, deleted: bool
     ) -> None:
+        # To a record without an exception, Sentry can attach the stack that logged it, whose variables would show the
+        # error's message. It omits the frames that set this variable.
+        __tracebackhide__ = self.sensitive
         if isinstance(error, NotLeaderError) and has_ended(writes.writer.leadership):
             return  # `Manager.run` reports the lost leadership once, for all reconciles.
         sensitive = self.sensitive

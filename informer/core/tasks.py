@@ -2,6 +2,8 @@
 
 With `asyncio.eager_task_factory`, a task starts running inside the call that creates it. A user's handler or
 reconcile function could then run before the library has stored the task or finished updating its own state.
+
+A task factory also sees every exception that leaves a task. `QuietTask` keeps it from seeing those that have a recipient.
 """
 
 from __future__ import annotations
@@ -10,6 +12,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
+
+from informer.core.errors import error_for_log
 
 T = TypeVar("T")
 
@@ -27,6 +31,76 @@ class TaskGroup(asyncio.TaskGroup):
         return _start_later(partial(super().create_task, **options), coro)
 
 
+class QuietTask(asyncio.Future[T]):
+    """A future that runs a coroutine in a task, and receives its exception before that leaves the task.
+
+    Sentry reports any exception that leaves a task as unhandled, with each frame's local variables, even if the code
+    that awaits the task catches it. Use this class instead of `create_task` if the library handles the coroutine's
+    errors, or raises them to its caller. It can be awaited and cancelled like a task.
+
+    Args:
+        coroutine: The coroutine to run.
+        name: The name of the task.
+        is_bug: Selects the exceptions that also leave the task, so that an error tracker reports them.
+        sensitive: Whether such an exception leaves the task as the substitute of `error_for_log`. The future always
+            receives the original.
+    """
+
+    def __init__(
+        self,
+        coroutine: Coroutine[Any, Any, T],
+        *,
+        name: str | None = None,
+        is_bug: Callable[[Exception], bool] = lambda _: False,
+        sensitive: bool = False,
+    ) -> None:
+        super().__init__()
+        self._coroutine = coroutine
+        self._task = create_task(self._run(is_bug, sensitive=sensitive), name=name)
+        self._task.add_done_callback(self._on_done)
+
+    def cancel(self, msg: Any = None) -> bool:
+        """Cancel the task. The future stays pending until the coroutine has ended."""
+        return self._task.cancel(msg)
+
+    def runs_in(self, task: asyncio.Task[Any] | None) -> bool:
+        """Return whether this is the task in which the coroutine runs."""
+        return task is self._task
+
+    async def _run(self, is_bug: Callable[[Exception], bool], *, sensitive: bool) -> Any:
+        """Complete the future from inside the task, so that waiters resume as early as those of a plain task."""
+        try:
+            result = await self._coroutine
+        except Exception as error:
+            self.set_exception(error)
+            del (
+                self
+            )  # This frame is in the traceback, where the future would form a cycle and show the error's message.
+            if not is_bug(error):
+                return None
+            if not sensitive:
+                raise
+            substitute = error_for_log(error, sensitive=True)
+        else:
+            if not self._task.cancelling():  # Otherwise asyncio decides whether the task counts as cancelled.
+                self.set_result(result)
+            return result
+        raise substitute  # outside the `except` block, so that the original does not become its context
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        """Give the future the task's outcome, unless `_run` has completed it."""
+        self._coroutine.close()  # It was never awaited if the task was cancelled before it started.
+        error = None if task.cancelled() else task.exception()
+        if self.done():
+            return
+        if task.cancelled():
+            super().cancel()
+        elif error is not None:
+            self.set_exception(error)
+        else:
+            self.set_result(task.result())
+
+
 def _start_later(
     create: Callable[[Coroutine[Any, Any, T]], asyncio.Task[T]], coroutine: Coroutine[Any, Any, T]
 ) -> asyncio.Task[T]:
@@ -40,14 +114,17 @@ def _start_later(
             await asyncio.sleep(0)
         return await coroutine
 
+    def close(_: object = None) -> None:
+        wrapper.close()  # The factory may have wrapped it in yet another coroutine.
+        coroutine.close()
+
     wrapper = run()
     try:
         task = create(wrapper)
     except BaseException:
-        wrapper.close()
-        coroutine.close()
+        close()
         raise
     creating = False
     # Avoid a "never awaited" warning if the task is cancelled before it starts.
-    task.add_done_callback(lambda _: coroutine.close())
+    task.add_done_callback(close)
     return task

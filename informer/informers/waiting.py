@@ -16,7 +16,7 @@ from informer.core.arguments import describe_argument, require_seconds
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
 from informer.core.portable_timeout import portable
-from informer.core.tasks import create_task
+from informer.core.tasks import QuietTask
 from informer.core.versions import is_decimal
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import Scope
@@ -44,7 +44,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
     if len(scopes) == 1:  # the common case needs no extra task
         await one(scopes[0])
         return
-    waits = [create_task(one(scope)) for scope in scopes]
+    waits = [QuietTask(one(scope)) for scope in scopes]
     try:
         await asyncio.gather(*waits)
     finally:
@@ -93,7 +93,7 @@ async def for_relist(scope: Scope[T], timeout: float) -> bool:
         status = getattr(connection.last_error, "status", 0)
         return connection.failing and connection.failures >= _MAX_REFUSALS and status in {403, 404}
 
-    waits = [create_task(scope.relist()), create_task(scope.cache.wait(refused))]
+    waits = [QuietTask(scope.relist()), QuietTask(scope.cache.wait(refused))]
     try:
         done, _ = await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -101,7 +101,7 @@ async def for_relist(scope: Scope[T], timeout: float) -> bool:
     return waits[0] in done
 
 
-async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
+async def _cancel(tasks: Sequence[QuietTask[None]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import weakref
 from typing import Any
 
 import pytest
 
 from informer import InformerFactory, KubeObject
 from informer.controller import Context, LeaderElector
-from informer.core.tasks import TaskGroup, create_task
+from informer.core.tasks import QuietTask, TaskGroup, create_task
 from informer.testing import FakeApiServer
 from tests.controller.operating import EVENTS, LEASES, WEBSITES, operating, website
+from tests.security.trackers.sentry import tracking
 
 pytestmark = pytest.mark.eager_too
 
@@ -78,3 +80,54 @@ async def test_stop_from_a_reconcile_releases_the_lease() -> None:
             server.create(WEBSITES, website())
             async with LeaderElector(api, "websites").lead():
                 assert clock() - began < 5
+
+
+class Fatal(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("ending", [None, KeyError, Fatal, asyncio.CancelledError])
+@pytest.mark.parametrize("habit", ["plain", "ignores cancellation", "cancels itself"])
+@pytest.mark.parametrize("cancel_after", range(5))
+async def test_quiet_task_ends_like_a_task(ending: Any, habit: str, cancel_after: int) -> None:
+    """When a `QuietTask` is cancelled at any step, it should have the outcome of a plain task, but cause no event."""
+
+    async def work() -> str:
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            if habit != "ignores cancellation":
+                raise
+        if habit == "cancels itself":
+            asyncio.current_task().cancel()
+        if ending:
+            raise ending
+        return "done"
+
+    async def outcome(create: Any) -> object:
+        task = create(work())
+        for _ in range(cancel_after):
+            await asyncio.sleep(0)
+        accepted = task.cancel()
+        await asyncio.wait([task])
+        return accepted, task.cancelled() or repr(task.exception() or task.result())
+
+    expected = await outcome(create_task)
+    assert await outcome(QuietTask) == expected
+    with tracking() as tracker:
+        assert await outcome(QuietTask) == expected
+    gc.collect()  # A coroutine that was never awaited would warn here.
+    assert tracker.events == []
+
+
+async def test_quiet_task_frees_and_logs_an_error_that_nobody_retrieves() -> None:
+    """When nobody retrieves the error of a `QuietTask`, it should be logged once, without a garbage collection."""
+    reported = list[type]()
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(type(context["exception"])))
+
+    async def work() -> None:
+        raise KeyError
+
+    task = weakref.ref(QuietTask(work()))
+    await asyncio.sleep(1)
+    assert (task(), reported) == (None, [KeyError])

@@ -22,7 +22,7 @@ from informer.client.connection import issuer, token_storage
 from informer.client.connection.errors import ConfigError
 from informer.client.connection.kubeconfig import Kubeconfig, User
 from informer.client.connection.tokens import claims
-from informer.core.tasks import create_task
+from informer.core.tasks import QuietTask
 
 _log = logging.getLogger("informer.api")
 
@@ -89,7 +89,7 @@ async def _renew_to_the_end(user: User, until: float) -> dict[str, str]:
     Once the issuer has consumed the old refresh token, its response contains the only valid one, which must be
     stored.
     """
-    renewal = create_task(_renew(user, until), name="renew OIDC tokens")
+    renewal = QuietTask(_renew(user, until), name="renew OIDC tokens")
     try:
         await asyncio.wait([renewal])
     except asyncio.CancelledError:

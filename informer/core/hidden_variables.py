@@ -1,0 +1,60 @@
+"""Removes the local variables from tracebacks, because error trackers record them and they may hold a Secret's values."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Iterator
+from types import FrameType, FunctionType, TracebackType
+
+from informer.core.resource import Resource
+
+
+class hiding_variables:  # noqa: N801 - used like a function, as `contextlib.suppress` is
+    """Remove the variables from any exception that leaves the block, if the resource is sensitive or unknown (None).
+
+    This covers the frame that contains the block, the frames below it, and the linked exceptions. It includes a
+    cancellation, because `asyncio.timeout` makes that the cause of its error. The tracebacks keep their files, lines
+    and function names, and the exceptions are otherwise unchanged.
+    """
+
+    def __init__(self, resource: Resource | None) -> None:
+        self._is_sensitive = getattr(resource, "sensitive", True)
+
+    def __enter__(self) -> None:
+        self._outer_id = id(sys.exception())  # An exception that the caller is already handling is not ours to change.
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if self._is_sensitive:
+            _hide(error, {self._outer_id})
+
+
+def _hide(error: BaseException | None, done: set[int]) -> None:
+    if error is None or id(error) in done:
+        return
+    done.add(id(error))
+    copy = None
+    for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
+        copy = TracebackType(copy, _empty_copy(frame), -1, line or 0)
+    error.with_traceback(copy)  # Unlike an assignment, this also works for a frozen dataclass.
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    for linked in (error.__cause__, error.__context__, *members):
+        _hide(linked, done)
+
+
+def _empty_copy(frame: FrameType) -> FrameType:
+    """Return a frame with the same module and function name, but no variables.
+
+    `frame.clear()` is no alternative: it fails for a running function, and would close a suspended coroutine. Frames
+    have no constructor, so this one comes from a renamed generator that is never started.
+    """
+
+    def empty() -> Iterator[None]:
+        yield
+
+    code = frame.f_code
+    renamed = empty.__code__.replace(
+        co_filename=code.co_filename, co_name=code.co_name, co_firstlineno=code.co_firstlineno
+    )
+    copy: FrameType = FunctionType(renamed, frame.f_globals)().gi_frame
+    return copy
