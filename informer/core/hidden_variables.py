@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import traceback
-from collections.abc import Iterator
 from types import FrameType, FunctionType, TracebackType
 
 from informer.core.resource import Resource
@@ -34,27 +33,25 @@ def _hide(error: BaseException | None, done: set[int]) -> None:
         return
     done.add(id(error))
     copy = None
-    for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
-        copy = TracebackType(copy, _empty_copy(frame), -1, line or 0)
+    for frame, known_line in reversed([*traceback.walk_tb(error.__traceback__)]):
+        line = max(known_line or 1, 1)  # An instruction without a line gives None or -1.
+        copy = TracebackType(copy, _empty_copy(frame, line), 0, line)
     error.with_traceback(copy)  # Unlike an assignment, this also works for a frozen dataclass.
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
     for linked in (error.__cause__, error.__context__, *members):
         _hide(linked, done)
 
 
-def _empty_copy(frame: FrameType) -> FrameType:
+def _empty_copy(frame: FrameType, line: int) -> FrameType:
     """Return a frame with the same module and function name, but no variables.
 
     `frame.clear()` is no alternative: it fails for a running function, and would close a suspended coroutine. Frames
-    have no constructor, so this one comes from a renamed generator that is never started.
+    have no constructor, so this one comes from a renamed generator that is never started. Its only line becomes
+    `line`, because debuggers and formatters derive the location from the frame's code.
     """
-
-    def empty() -> Iterator[None]:
-        yield
-
     code = frame.f_code
-    renamed = empty.__code__.replace(
-        co_filename=code.co_filename, co_name=code.co_name, co_firstlineno=code.co_firstlineno
+    renamed = (lambda: (yield)).__code__.replace(
+        co_filename=code.co_filename, co_name=code.co_name, co_qualname=code.co_qualname, co_firstlineno=line
     )
     copy: FrameType = FunctionType(renamed, frame.f_globals)().gi_frame
     return copy

@@ -61,6 +61,8 @@ class QuietTask(asyncio.Future[T]):
 
     def cancel(self, msg: Any = None) -> bool:
         """Cancel the task. The future stays pending until the coroutine has ended."""
+        if self.done():
+            return super().cancel(msg)  # As for a task, this only marks an exception as retrieved.
         return self._task.cancel(msg)
 
     def runs_in(self, task: asyncio.Task[Any] | None) -> bool:
@@ -73,9 +75,8 @@ class QuietTask(asyncio.Future[T]):
             result = await self._coroutine
         except Exception as error:
             self.set_exception(error)
-            del (
-                self
-            )  # This frame is in the traceback, where the future would form a cycle and show the error's message.
+            # This frame is in the traceback, where the future would form a cycle and show the error's message.
+            del self
             if not is_bug(error):
                 return None
             if not sensitive:

@@ -131,3 +131,9 @@ async def test_quiet_task_frees_and_logs_an_error_that_nobody_retrieves() -> Non
     task = weakref.ref(QuietTask(work()))
     await asyncio.sleep(1)
     assert (task(), reported) == (None, [KeyError])
+
+    dismissed = QuietTask(work())
+    await asyncio.sleep(1)
+    dismissed.cancel()  # As for a task, this counts as retrieving the error.
+    del dismissed
+    assert reported == [KeyError]

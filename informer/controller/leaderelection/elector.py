@@ -103,7 +103,7 @@ class LeaderElector:
 
     Args:
         api: An `ApiClient` of `kubernetes_asyncio` or `kubernetes.aio`. The elector opens its own connections,
-            unless the client has a custom session, or is your own client and uses truststore.
+            unless the client has a custom session, or uses truststore and does not come from `informer.connect`.
         name: The name of the Lease. All candidates must use the same name, and nothing else may use it.
         namespace: The namespace of the Lease. The default is the pod's namespace, or `default` outside a cluster.
             A kubeconfig's namespace is ignored, with a warning if the client comes from `informer.connect`.

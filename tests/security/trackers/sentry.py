@@ -15,6 +15,9 @@ from sentry_sdk.integrations.logging import LoggingIntegration
 
 from tests.security.secrets import PLANTED
 
+# These modules are on every stack, and their variables list the IDs of other tests, some of which contain a secret.
+TEST_RUNNER = ("_pytest.", "pluggy.", "__channelexec__")
+
 
 class Tracker(sentry_sdk.Transport):
     def __init__(self) -> None:
@@ -40,6 +43,8 @@ class Tracker(sentry_sdk.Transport):
 
         def texts(value: Any, where: str) -> Iterator[tuple[str, str]]:
             if isinstance(value, dict) and "abs_path" in value:
+                if value["module"].startswith(TEST_RUNNER):
+                    return
                 if in_program or not value["module"].startswith("tests."):
                     for name, shown in value.get("vars", {}).items():
                         yield f"{value['module']}.{value['function']}: {name}", json.dumps(shown)

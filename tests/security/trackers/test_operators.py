@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import dataclass
 
 import pytest
+from kubernetes_asyncio.client import ApiException
 
 from informer import ApiError, InformerFactory, InformerOptions, KubeObject
 from informer.controller import Manager, NotLeaderError, RetryError, TerminalError
@@ -102,6 +103,20 @@ async def test_bug_beside_an_expected_failure_is_reported(server):
     with tracking(logs=False) as tracker:
         await reconcile_once(server, WEBSITES, reconcile)
     assert tracker.unhandled == ["ExceptionGroup"]
+
+
+@pytest.mark.parametrize(("conflicts", "reported"), [(1, []), (2, ["ApiException"])])
+async def test_only_a_repeated_conflict_of_the_programs_client_is_reported(server, conflicts, reported):
+    """When the program's own request gets a 409 twice in a row, it should reach a tracker that ignores the log."""
+
+    async def reconcile(_obj, context):
+        if context.failures < conflicts:
+            raise ApiException(409)
+
+    with tracking(logs=False) as tracker:
+        async with operating(server, reconcile):
+            await asyncio.sleep(10)
+    assert tracker.unhandled == reported
 
 
 async def test_bug_in_a_leaders_task_keeps_the_programs_frames(server, tracker):

@@ -8,9 +8,9 @@ import pytest
 
 import eviction.blocking
 from informer import ApiError, InformerFactory, KubeObject, SyncError, blocking, connect, wait_for, wait_for_deletion
-from informer.testing.faults import NoAnswer, match
+from informer.testing.faults import End, NoAnswer, Script, match
 from tests.controller.operating import CONFIG_MAPS
-from tests.security.secrets import SECRETS, TOKEN
+from tests.security.secrets import SECRETS, TOKEN, secret, to_bytes
 from tests.security.trackers.programs import Model, logged
 
 CONDITIONS = pytest.mark.parametrize(
@@ -82,4 +82,15 @@ async def test_failed_drain_shows_no_credential(tracker, server, kubeconfig):
         assert len(tracker.events) == 1
         with logged(ZeroDivisionError):
             await eviction.drain(api, "node", timeout=10, on_progress=lambda _: 1 / 0)
+    assert tracker.leaks() == []
+
+
+async def test_stalled_list_shows_no_value(tracker, server):
+    """When a wait times out in the middle of a list of Secrets, it should not show the partial response."""
+    body = to_bytes({"kind": "SecretList", "metadata": {"resourceVersion": "5"}, "items": [secret("a")]})
+    server.faults.add(match(resource=SECRETS), Script(body[:-3], End.STALL), times=None)
+    async with server.api_client() as api:
+        with logged(SyncError):
+            await wait_for_deletion(api, SECRETS, "a", namespace="default", timeout=2)
+    assert tracker.exceptions
     assert tracker.leaks() == []

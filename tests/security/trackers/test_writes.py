@@ -13,7 +13,8 @@ from informer import ApiError, QuarantinedError
 from informer.testing.faults import Delay, NoAnswer, match, status_answer
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating
 from tests.security.secrets import ENCODED, PASSWORD, SECRETS, TOKENS
-from tests.security.trackers.programs import Model, log, logged, reconcile_once
+from tests.security.trackers.programs import Model, fail, log, logged, reconcile_once
+from tests.security.trackers.sentry import tracking
 
 DATA = {"data": {"new": ENCODED}}
 BODY = {"metadata": {"name": "b"}, "stringData": {"DATABASE_URL": PASSWORD}}
@@ -123,6 +124,12 @@ async def test_caller_gets_the_same_exception_and_its_location(server, tracker, 
     assert (raised.args, vars(raised), type(raised.__cause__)) == (("mine",), {}, OSError)
     last = traceback.TracebackException.from_exception(raised, capture_locals=True).stack[-1]
     assert (last.filename, last.name, last.line) == (__file__, "change", "raise raised from OSError()")
+    # IPython hangs on a negative instruction offset, and pdb takes the line from the frame.
+    entry = raised.__traceback__
+    while entry.tb_next:
+        entry = entry.tb_next
+    assert entry.tb_lasti >= 0
+    assert entry.tb_frame.f_lineno == last.lineno
     assert ("obj" in (last.locals or {})) == (not resource.sensitive)
 
 
@@ -140,3 +147,20 @@ async def test_write_continues_after_its_reconcile_is_cancelled(server, tracker)
         await asyncio.sleep(20)
     assert set(server.get(SECRETS, "a", namespace="shop")["data"]) == {"url", "new", "last"}
     assert (tracker.unhandled, tracker.leaks()) == ([], [])
+
+
+@pytest.mark.parametrize(("resource", "reported"), [(SECRETS, "InformerError"), (WEBSITES, "KeyError")], ids=str)
+async def test_bug_in_an_abandoned_write_is_reported(server, resource, reported):
+    """When the function of an edit raises after its caller has timed out, it should reach the tracker without a value."""
+    server.create(resource, {"metadata": {"name": "b", "namespace": "shop"}} | (DATA if resource.sensitive else {}))
+    server.faults.add(ANY_WRITE, Delay(3))
+
+    async def act(_obj, context):
+        label = {"metadata": {"labels": {"a": "b"}}}
+        for write in (context.patch_object(resource, "b", label), context.edit(resource, "b", fail)):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(write, 1)
+
+    with tracking() as tracker:
+        await reconcile_once(server, WEBSITES, act)
+    assert (tracker.unhandled, tracker.leaks(in_program=True)) == ([reported], [])
