@@ -425,7 +425,7 @@ def test_suggested_patch_fails_safely_if_sed_is_not_installed(shell: Shell, type
     fail safely with an unparsable patch instead of setting the field to an empty value.
     """
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
-    called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
+    called, _ = shell.paste(f"PATH={shlex.quote(str(shell.folder))}; VALUE=bob; {command}")
     with pytest.raises(yaml.YAMLError):
         yaml.safe_load(called[-1])
 

@@ -109,9 +109,8 @@ class Shell:
         self.work.mkdir()
         self.bin.mkdir()
         kubectl = self.bin / "kubectl"
-        kubectl.write_text(
-            f'#!/bin/sh\nprintf "%s\\0" "$@" >> {shlex.quote(str(self.calls))}\nprintf "\\n\\0" >> {self.calls}\n'
-        )
+        calls = shlex.quote(str(self.calls))
+        kubectl.write_text(f'#!/bin/sh\nprintf "%s\\0" "$@" >> {calls}\nprintf "\\n\\0" >> {calls}\n')
         kubectl.chmod(0o755)
         (self.bin / "sed").symlink_to(str(shutil.which("sed")))
         (self.work / "a file").touch()  # for a `*` that is expanded

@@ -89,7 +89,10 @@ async def test_displayed_patch_and_edit_commands_fix_the_object(core: Cluster, t
         """#!/bin/sh\nsed 's/host: 12345/host: web/;s/count: x/count: 10/' "$1" > "$1.new" && mv "$1.new" "$1"\n"""
     )
     editor.chmod(0o755)
-    await core.shell(f"export KUBE_EDITOR={editor}; {' && '.join(shown['number'] + shown['string'])}")
+    editor_command = shlex.quote(str(editor))  # kubectl parses KUBE_EDITOR as a command line, so it is quoted twice
+    await core.shell(
+        f"export KUBE_EDITOR={shlex.quote(editor_command)}; {' && '.join(shown['number'] + shown['string'])}"
+    )
 
     assert (await scan(source, checks=wanted)).bad == ()
     stored = {name: (await core.get(resource, name, namespace=namespace))["spec"] for name in shown}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import shlex
 import ssl
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
@@ -38,7 +39,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OwnServer]:
     head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
     file = tmp_path_factory.mktemp("encryption") / "configuration.json"
     file.write_text(json.dumps({**head, "resources": [{"resources": ["secrets"], "providers": providers}]}))
-    with own_server("cluster", f"--encryption-provider-config={file}", controllers=False) as running:
+    with own_server("cluster", f"--encryption-provider-config={shlex.quote(str(file))}", controllers=False) as running:
         yield running
 
 

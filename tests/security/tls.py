@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import shlex
 import shutil
 import ssl
 import subprocess
@@ -87,8 +88,9 @@ class Authority:
         start, end = (f"{now + timedelta(seconds=by):%Y%m%d%H%M%SZ}" for by in (-86400.0, seconds))
         _run(f"openssl ecparam -name prime256v1 -genkey -noout -out {name}.key", self.directory)
         _run(f"openssl req -new -key {name}.key -subj {subject}/CN={name} -out {name}.csr", self.directory)
+        signer = shlex.join(["-cert", str(self.root.cert), "-keyfile", str(self.root.key)])
         _run(
-            f"openssl ca -batch -notext -config openssl.cnf -cert {self.root.cert} -keyfile {self.root.key} -startdate {start}"
+            f"openssl ca -batch -notext -config openssl.cnf {signer} -startdate {start}"
             f" -enddate {end} -extfile extensions -in {name}.csr -out {name}.crt",
             self.directory,
         )
@@ -105,7 +107,7 @@ class Authority:
 
 def _run(command: str, directory: Path) -> None:
     done = subprocess.run(
-        command.split(),
+        shlex.split(command),
         cwd=directory,
         capture_output=True,
         stdin=subprocess.DEVNULL,
