@@ -91,12 +91,14 @@ class QuietTask(asyncio.Future[T]):
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         """Give the future the task's outcome, unless `_run` has completed it."""
         self._coroutine.close()  # It was never awaited if the task was cancelled before it started.
-        error = None if task.cancelled() else task.exception()
+        try:
+            error = task.exception()
+        except asyncio.CancelledError as cancellation:
+            super().cancel(*cancellation.args[:1])  # `gather` passes this message on to its caller.
+            return
         if self.done():
             return
-        if task.cancelled():
-            super().cancel()
-        elif error is not None:
+        if error is not None:
             self.set_exception(error)
         else:
             self.set_result(task.result())

@@ -13,6 +13,7 @@ from informer import InformerFactory, KubeObject
 from informer.controller import Context, LeaderElector
 from informer.core.tasks import QuietTask, TaskGroup, create_task
 from informer.testing import FakeApiServer
+from informer.testing.faults import NoAnswer, match
 from tests.controller.operating import EVENTS, LEASES, WEBSITES, operating, website
 from tests.security.trackers.sentry import tracking
 
@@ -137,3 +138,16 @@ async def test_quiet_task_frees_and_logs_an_error_that_nobody_retrieves() -> Non
     dismissed.cancel()  # As for a task, this counts as retrieving the error.
     del dismissed
     assert reported == [KeyError]
+
+
+async def test_cancelled_wait_for_several_informers_keeps_the_message() -> None:
+    """When a wait for several informers is cancelled with a message, it should raise CancelledError with that message."""
+    async with FakeApiServer([WEBSITES, LEASES]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.faults.add(match(), NoAnswer(), times=None)
+        factory.informer(WEBSITES)
+        factory.informer(LEASES)
+        waiting = asyncio.create_task(factory.wait_for_sync())
+        await asyncio.sleep(1)
+        waiting.cancel("shutdown")
+        with pytest.raises(asyncio.CancelledError, match="shutdown"):
+            await waiting
