@@ -9,7 +9,6 @@ from typing import Any, TypeVar, overload
 from informer.blocking.callbacks import require_plain
 from informer.blocking.connection import Client, run
 from informer.client.lister_watcher import CallsApi
-from informer.core.hidden_variables import hiding_variables
 from informer.core.loop_thread import CallBack
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
@@ -115,8 +114,7 @@ def wait_for(
             recheck_period=recheck_period,
         )
 
-    with hiding_variables(resource):
-        return run(client, wait)
+    return run(client, wait)
 
 
 def wait_for_deletion(

@@ -16,6 +16,7 @@ from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import CallsApi
 from informer.core.errors import QuarantinedError, WaitError
 from informer.core.functions import require_takes
+from informer.core.hidden_variables import hiding_variables
 from informer.core.objects import KubeObject, is_recreated
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
@@ -114,8 +115,9 @@ async def wait_for(
         )
     observer = Observer(api, resource, name, namespace, model)
     wait = _ConditionWait(observer.subject, condition, wait_for_creation)
-    if await observer.run(wait.decide, timeout, recheck_period, preview=wait.preview):
-        return instance_of(wait.latest)
+    with hiding_variables(resource):
+        if await observer.run(wait.decide, timeout, recheck_period, preview=wait.preview):
+            return instance_of(wait.latest)
     progress = "it does not exist" if wait.latest is None else summarize(wait.latest, resource)
     raise TimeoutError(f"{observer.subject} has not met the condition {_after(timeout)}: {progress}")
 

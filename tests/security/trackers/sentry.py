@@ -64,7 +64,7 @@ class Tracker(sentry_sdk.Transport):
 def tracking(*, tasks: bool = True, logs: bool = True) -> Iterator[Tracker]:
     """Report the exceptions that leave the running loop's tasks, and the log's errors with the stack that logged them.
 
-    Nothing is scrubbed by its name or cut short, so that no secret stays hidden by luck.
+    Nothing is scrubbed by its name, and the size limits are raised, so that no secret stays hidden by luck.
     """
     tracker = Tracker()
     unscrubbed = {"event_scrubber": mock.Mock()} if sentry_sdk.VERSION.startswith("2.") else {}

@@ -7,7 +7,17 @@ import asyncio
 import pytest
 
 import eviction.blocking
-from informer import ApiError, InformerFactory, KubeObject, SyncError, blocking, connect, wait_for, wait_for_deletion
+from informer import (
+    ApiError,
+    InformerFactory,
+    KubeObject,
+    SyncError,
+    blocking,
+    conditions,
+    connect,
+    wait_for,
+    wait_for_deletion,
+)
 from informer.testing.faults import End, NoAnswer, Script, match
 from tests.controller.operating import CONFIG_MAPS
 from tests.security.secrets import SECRETS, TOKEN, secret, to_bytes
@@ -92,5 +102,16 @@ async def test_stalled_list_shows_no_value(tracker, server):
     async with server.api_client() as api:
         with logged(SyncError):
             await wait_for_deletion(api, SECRETS, "a", namespace="default", timeout=2)
+    assert tracker.exceptions
+    assert tracker.leaks() == []
+
+
+async def test_failing_built_in_condition_shows_no_value(tracker, server):
+    """When a built-in condition raises for the model of a Secret, it should not show that instance."""
+    async with server.api_client() as api:
+        with logged(TypeError):
+            await wait_for(
+                api, SECRETS, "a", conditions.has_condition("Ready"), namespace="shop", model=Model, timeout=1
+            )
     assert tracker.exceptions
     assert tracker.leaks() == []
