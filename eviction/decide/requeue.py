@@ -35,8 +35,8 @@ class Requeue:
         deadline_in: Seconds until the nearest deadline that `Deadline.clamp` applied to this requeue, if there is
             one. It is ignored in comparisons.
         overdue: Seconds since the most recent such deadline expired, if one has. It is ignored in comparisons.
-            `PassResults` uses `deadline_in` and `overdue` so that its `floor` never delays the first pass after a
-            deadline.
+            `deadline_in` and `overdue` keep the `floor` of `PassResults`, and a controller's `Backoff.initial`, from
+            delaying the first pass after a deadline.
     """
 
     delay: float | None = field(converter=_delay)

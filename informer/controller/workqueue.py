@@ -46,6 +46,8 @@ _OLDEST_EVERY = 5
 """To prevent starvation, every n-th `get` returns the key that has waited longest, whatever its priority."""
 _BATCH = 32
 """The number of due keys that are moved to the queue at a time. Moving 100,000 would block the event loop for 0.1 s."""
+_DEADLINE_FLOOR_SECONDS = 0.2
+"""A deadline lowers the minimum delay no further than this, or one that is always near would cause a hot loop."""
 
 
 @frozen(kw_only=True)
@@ -54,7 +56,7 @@ class Backoff:
 
     Attributes:
         initial: The delay in seconds after the first failure. It is also the minimum delay of a `Requeue` or a
-            `RetryError`.
+            `RetryError`, but it never postpones a requeue more than 0.2 s beyond a `Deadline` that has clamped it.
         maximum: The longest delay in seconds, including jitter.
         jitter: The largest fraction of a delay that is added at random, so that keys which failed together are not
             retried together.
@@ -116,6 +118,7 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
         retry_at: The time of the retry after the last failure. A change may cause the key to be processed earlier.
         is_retry_requested: Whether `retry_at` comes from the delay of a `RetryError`, and not from the backoff.
         item: The item that a worker holds while it processes the key.
+        taken_at: The time at which the worker took that item.
         ticket: The entry's ID in `_Delayed`, or 0 if it is not delayed.
     """
 
@@ -126,6 +129,7 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
     retry_at: float | None = None
     is_retry_requested: bool = False
     item: WorkItem[K] | None = None
+    taken_at: float = 0.0
     ticket: int = 0
 
     def request(self, due: float, priority: int) -> None:
@@ -223,6 +227,7 @@ class WorkQueue(Generic[K]):
         if entry.retry_at is not None and entry.retry_at <= now:
             entry.retry_at = None  # The backoff has elapsed, so another failure counts.
         item = entry.item = WorkItem(entry.key, entry.failures, entry.priority, now - entry.due)
+        entry.taken_at = now
         entry.due = None
         return item
 
@@ -233,7 +238,9 @@ class WorkQueue(Generic[K]):
             item: The item that `get` returned.
             result: An exception counts as a failure, and requeues the key with exponential backoff or with the delay
                 of a `RetryError`. Any other result resets the failure count. None and `Requeue.DONE` do not requeue
-                the key. `Requeue.NOW` and `Requeue.after` do, with a delay of at least `Backoff.initial`.
+                the key. `Requeue.NOW` and `Requeue.after` do, with a delay of at least `Backoff.initial`. If a
+                `Deadline` has clamped the requeue, that minimum shrinks to the time until the deadline, but not
+                below 0.2 s. It does not shrink for a deadline that had expired before `get` returned the item.
 
         Returns:
             The number of seconds until the key is due again, or None if it is no longer queued.
@@ -248,7 +255,9 @@ class WorkQueue(Generic[K]):
         elif result is None or isinstance(result, Requeue):
             entry.failures, entry.retry_at = 0, None
             if result is not None and result.delay is not None:
-                entry.request(now + max(result.delay, self._backoff.initial), item.priority)
+                deadline_in = _seconds_to_deadline(result, held_seconds=now - entry.taken_at)
+                floor = min(self._backoff.initial, max(deadline_in, _DEADLINE_FLOOR_SECONDS))
+                entry.request(now + max(result.delay, floor), item.priority)
         else:
             raise TypeError(
                 f"the result of {item.key!r} must be a Requeue, an exception or None, not {describe_argument(result)}"
@@ -353,6 +362,18 @@ class WorkQueue(Generic[K]):
         self._timer = None
         self._now()
         self._set_timer()
+
+
+def _seconds_to_deadline(requeue: Requeue, *, held_seconds: float) -> float:
+    """Return the time until the first of a requeue's deadlines that the worker may not have seen expire, or infinity.
+
+    Args:
+        requeue: The worker's result. The attributes of a mock are neither numbers nor None, and count as absent.
+        held_seconds: How long the worker has held the key. It has had the chance to handle any older expiry.
+    """
+    if isinstance(requeue.overdue, int | float) and requeue.overdue < held_seconds:
+        return 0.0
+    return requeue.deadline_in if isinstance(requeue.deadline_in, int | float) else math.inf
 
 
 class _Waiting(Generic[K]):
