@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import copy
 import pickle
+import sys
+import traceback
 from collections.abc import Callable
+from contextlib import suppress
+from unittest import mock
 
 import pytest
 
@@ -112,3 +116,30 @@ def test_only_not_found_is_a_key_error() -> None:
         assert not issubclass(kind, KeyError)
         assert issubclass(kind, errors.InformerError)
     assert str(errors.NotFoundError("no such thing")) == "no such thing"
+
+
+@pytest.mark.parametrize("limit", [None, 3, 0, -1])
+def test_substitute_for_a_long_traceback_reads_no_source(monkeypatch, limit):
+    """When a stored exception has been raised again and again, its substitute should list the frames that `extract_tb`
+    finds, without looking up their source lines or positions.
+    """
+    stored = ValueError("secret")
+
+    def fail():
+        raise stored
+
+    for _ in range(100):
+        with suppress(ValueError):
+            fail()
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "tracebacklimit", limit, raising=False)
+        expected = [
+            f"  File {call.filename!r}, line {call.lineno}, in {call.name}"
+            for call in traceback.extract_tb(stored.__traceback__)
+        ]
+        patch.setattr("linecache.getlines", lines := mock.Mock(return_value=[]))
+        patch.setattr("traceback._get_code_position", positions := mock.Mock(return_value=(None,) * 4))
+        text = str(errors.error_for_log(stored, sensitive=True))
+    assert text.splitlines() == ["ValueError (its message is not shown: the resource is sensitive)", *expected]
+    assert len(expected) == (200 if limit is None else max(0, limit))
+    assert (lines.call_count, positions.call_count) == (0, 0)
