@@ -56,7 +56,8 @@ class Backoff:
 
     Attributes:
         initial: The delay in seconds after the first failure. It is also the minimum delay of a `Requeue` or a
-            `RetryError`, but it never postpones a requeue more than 0.2 s beyond a `Deadline` that has clamped it.
+            `RetryError`. If an upcoming `Deadline` has clamped the requeue, that minimum shrinks to the time until the
+            deadline, but not below 0.2 s.
         maximum: The longest delay in seconds, including jitter.
         jitter: The largest fraction of a delay that is added at random, so that keys which failed together are not
             retried together.
@@ -240,7 +241,8 @@ class WorkQueue(Generic[K]):
                 of a `RetryError`. Any other result resets the failure count. None and `Requeue.DONE` do not requeue
                 the key. `Requeue.NOW` and `Requeue.after` do, with a delay of at least `Backoff.initial`. If a
                 `Deadline` has clamped the requeue, that minimum shrinks to the time until the deadline, but not
-                below 0.2 s. It does not shrink for a deadline that had expired before `get` returned the item.
+                below 0.2 s. An expired deadline counts only if the requeue's `overdue` is less than the time since
+                `get` returned the item.
 
         Returns:
             The number of seconds until the key is due again, or None if it is no longer queued.
