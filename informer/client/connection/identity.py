@@ -123,9 +123,18 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
         "users": [{"name": "-", "user": {"auth-provider": provider}}],
         "contexts": [{"name": "-", "context": {"cluster": "-", "user": "-"}}],
     }
-    try:
+
+    async def load() -> None:
         async with portable(asyncio.timeout(exec_plugin.SECONDS)):
             await config.load_kube_config_from_dict(content, "-", client_configuration=settings)
+
+    try:
+        try:
+            await load()
+        except NotImplementedError:
+            # Before Python 3.14, only uvloop can start a subprocess under uvloop's policy, but a blocking connection
+            # runs asyncio's loop. `asyncio.run` uses the policy's loop.
+            await asyncio.to_thread(lambda: asyncio.run(load()))
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
         also = [kind for kind in (OSError, ValueError) if isinstance(error, kind)]
