@@ -5,6 +5,7 @@ else. With INFORMER_FAULT_EXAMPLES set, as by `nox -s faults`, they explore.
 
 INFORMER_TEST_HOST=eager (Python 3.12 or newer) gives each loop an eager task factory; `uvloop` replaces those of real time.
 INFORMER_TEST_HOST=ticking makes every virtual clock a `TickingLoop`'s; tests marked `ticking_too` always run on one as well.
+Tests marked `coarse_too` also run on a `CoarseLoop`, which has uvloop's timers.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 from informer.testing.virtual import VirtualTimeLoop
-from tests.hosts import HOSTS, TickingLoop, eager
+from tests.hosts import HOSTS, CoarseLoop, TickingLoop, eager
 
 USER_ENVIRONMENT = dict(os.environ)
 
@@ -51,11 +52,12 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[]
         return HOSTS
     if item.get_closest_marker("real_time") or item.get_closest_marker("real"):
         return {"real": HOSTS["asyncio" if host == "ticking" else host]}
+    coarse = {"coarse": CoarseLoop} if item.get_closest_marker("coarse_too") else {}
     if item.get_closest_marker("ticking_too"):
-        return {"virtual": VirtualTimeLoop, "ticking": TickingLoop}
+        return {"virtual": VirtualTimeLoop, "ticking": TickingLoop} | coarse
     if item.get_closest_marker("eager_too") and "eager" in HOSTS:
-        return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)}
-    return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop}
+        return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)} | coarse
+    return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop} | coarse
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -40,6 +40,33 @@ class TickingLoop(VirtualTimeLoop):
         return round(self._now, 7)
 
 
+class CoarseLoop(VirtualTimeLoop):
+    """Virtual time with uvloop's timers.
+
+    The clock counts whole milliseconds, and each delay is rounded to the nearest one. A delay that rounds to zero
+    becomes a `call_soon`, whose handle has no `when`.
+    """
+
+    _spins = 0
+
+    def time(self) -> float:
+        return round(self._now, 3)
+
+    def call_at(self, when, callback, *args, context=None):
+        return self.call_later(when - self.time(), callback, *args, context=context)
+
+    def call_later(self, delay, callback, *args, context=None):
+        rounded = round(delay, 3)
+        if rounded > 0:
+            return super().call_at(round(self.time() + rounded, 3), callback, *args, context=context)
+        if delay > 0:
+            # Virtual time stands still while callbacks are ready, so code that spins until the next tick would hang.
+            self._spins += 1
+            if self._spins % 10 == 0:
+                self._jump(0.001)
+        return self.call_soon(callback, *args, context=context)
+
+
 @asynccontextmanager
 async def closing_sockets() -> AsyncIterator[None]:
     """Wait until the sockets opened in the block are closed. A loop that ends before the last bytes of TLS warns of them."""

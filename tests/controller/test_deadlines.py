@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+from datetime import UTC, datetime
 from unittest import mock
 
 import pytest
@@ -15,12 +16,20 @@ from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES, operating, website
 from tests.eviction.drains.observing import drainer_of, in_seconds
 from tests.eviction.drains.simulation import PODS, Simulation
+from tests.hosts import CoarseLoop
+
+pytestmark = pytest.mark.coarse_too
 
 SLOW = Backoff(initial=60, jitter=0)
 
 
 def now():
     return asyncio.get_running_loop().time()
+
+
+def tick():
+    """Return the precision of the loop's clock, by which a key may be late."""
+    return 0.001 if isinstance(asyncio.get_running_loop(), CoarseLoop) else 0
 
 
 async def delay_of(result, backoff=SLOW, *, held_seconds=0):
@@ -117,6 +126,51 @@ async def test_deadline_that_expired_before_the_reconcile_keeps_the_floor():
     assert await delay_of(in_seconds(10).clamp(expired)) == pytest.approx(10)
 
 
+@pytest.mark.parametrize("held_seconds", [0, 0.001, 5])
+@pytest.mark.parametrize("unmeasured_seconds", [1e-6, 0.0004, 0.00099])
+async def test_deadline_within_a_tick_of_get_is_not_missed(held_seconds, unmeasured_seconds):
+    """When `overdue` exceeds the time since `get` by less than a millisecond, it should cause a prompt pass only on a
+    loop whose clock cannot tell whether the deadline expired after `get`.
+    """
+    result = Requeue(0, overdue=held_seconds + unmeasured_seconds)
+    assert await delay_of(result, held_seconds=held_seconds) == pytest.approx(0.2 if tick() else 60)
+
+
+async def test_deadline_more_than_a_tick_before_get_keeps_the_floor():
+    """When a deadline expired just over a millisecond before `get`, it should add no pass on any loop."""
+    assert await delay_of(Requeue(0, overdue=5.0011), held_seconds=5) == pytest.approx(60)
+
+
+async def test_pass_at_the_deadline_is_repeated_only_on_a_coarse_clock(server):
+    """When a function still clamps its requeue in the pass that its deadline caused, it should get no extra pass on an
+    exact clock, and one on uvloop's.
+    """
+    server.create(WEBSITES, website())
+    began, deadline, calls = now(), in_seconds(10), []
+
+    async def reconcile(*_):
+        calls.append(round(now() - began, 1))
+        return deadline.clamp(Requeue.DONE)
+
+    async with operating(server, reconcile, backoff=SLOW):
+        await asyncio.sleep(100)
+    assert calls == ([0, 10, 10.2, 70.2] if tick() else [0, 10, 70])
+
+
+@pytest.mark.every_host
+async def test_deadline_that_expires_just_after_get_causes_a_prompt_pass():
+    """When a deadline on the system's clock expires just after `get`, it should shorten the backoff on every real loop."""
+    queue = WorkQueue(backoff=SLOW)
+    start = datetime.now(UTC)
+    for _ in range(600):
+        queue.add("a")
+        item = await queue.get()
+        deadline = Deadline.since(start, 1e-5, now=start)
+        while not deadline.expired:
+            pass
+        assert queue.done(item, deadline.clamp(Requeue.DONE)) == pytest.approx(0.2)
+
+
 @pytest.mark.parametrize("backoff", [Backoff(initial=0.01), Backoff(), SLOW], ids=lambda backoff: str(backoff.initial))
 async def test_mock_of_a_requeue_keeps_the_floor(backoff):
     """When a program's test returns a mock of `Requeue` with only a delay, it should count as a plain requeue."""
@@ -180,9 +234,9 @@ async def test_any_backoff_notices_every_deadline_without_a_hot_loop(seed):
     shortened = 0
     for (start, end, delay), (next_start, _, _) in itertools.pairwise(passes):
         pause = next_start - end
-        assert max(delay, min(initial, 0.2)) - error <= pause <= max(delay, initial) + error
+        assert max(delay, min(initial, 0.2)) - error <= pause <= max(delay, initial) + tick() + error
         shortened += pause < initial - error
         for timeout in timeouts:
             if start + error < timeout:
-                assert next_start <= max(timeout, end) + 0.2 + error
+                assert next_start <= max(timeout, end) + 0.2 + tick() + error
     assert shortened <= 2 * sum(timeout > 0 for timeout in timeouts)

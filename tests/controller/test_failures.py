@@ -24,6 +24,8 @@ from tests.controller.operating import (
     writes,
 )
 
+pytestmark = pytest.mark.coarse_too
+
 CONFLICT = ApiError("modified", status=409)
 
 

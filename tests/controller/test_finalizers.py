@@ -10,6 +10,8 @@ import pytest
 from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, website
 
+pytestmark = pytest.mark.coarse_too
+
 NAME = "example.test/dns"
 
 

@@ -13,6 +13,8 @@ from informer.testing import match
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES, lag_watches, operating, website
 
+pytestmark = pytest.mark.coarse_too
+
 
 @pytest.fixture(autouse=True)
 def site(server):

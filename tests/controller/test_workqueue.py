@@ -17,6 +17,8 @@ from eviction import Requeue
 from informer.controller import Backoff, WorkItem, WorkQueue, workqueue
 from informer.core._aio import TimeSlice
 
+pytestmark = pytest.mark.coarse_too
+
 STEADY = Backoff(initial=0.25, maximum=300.0, jitter=0.0)
 ERROR = RuntimeError("boom")
 

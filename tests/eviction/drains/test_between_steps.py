@@ -17,6 +17,8 @@ from .observing import damage, drainer_of, evicted_at, times_of
 from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
 from .test_commands import INTERNAL_ERROR, failing_drain
 
+pytestmark = pytest.mark.coarse_too
+
 UNTIL_READY = "disruption budget web allows no disruption until another of its pods is ready"
 ITS_TURN = "disruption budget web allows no disruption on this node yet: waits for its turn"
 

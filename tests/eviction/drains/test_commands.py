@@ -59,6 +59,7 @@ async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
             await cordon(api, "n9")
 
 
+@pytest.mark.coarse_too
 async def test_drain_succeeds_if_the_server_serves_only_nodes_and_pods(caplog: pytest.LogCaptureFixture) -> None:
     """When the fake API server has no PDB or VolumeAttachment API, `drain` should still empty a node without logging a
     warning.
@@ -352,6 +353,7 @@ async def test_invalid_arguments_raise_before_any_request(server: Simulation, ap
 # ---------------------------------------------------------------- budgets
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize(("budgets", "allowed"), [(BUDGETS, 1), (BUDGETS, 3), (BETA_BUDGETS, 1)])
 async def test_nodes_sharing_a_pdb_finish_in_order(
     budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture
@@ -398,6 +400,7 @@ async def test_blocking_pdb_gets_one_eviction_retry_every_30_seconds(
     assert sum(20 < one.time - began < 249 for one in server.requests if one not in watches) == 8
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
     server: Simulation, api: Any, trouble: str
@@ -414,6 +417,7 @@ async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
     assert (await failing_drain(api, nodes, timeout=10)).result.nodes["n1"].done
 
 
+@pytest.mark.coarse_too
 async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> None:
     """When two concurrent `drain` calls have a node and a PDB in common, both should finish as fast as the PDB allows."""
     server.budget("web", 1)
@@ -423,6 +427,7 @@ async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> N
     assert (server.elapsed, len(server.evicted)) == (10.5, 6)
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("observed", [0, 1])
 async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, api: Any, observed: int) -> None:
     """When a PDB has a `SyncFailed` condition, the error from `drain` should quote the condition's message for each
@@ -449,6 +454,7 @@ async def test_repeated_webhook_failure_is_reported_only_once(server: Simulation
     assert ["failed calling webhook" in one.message for one in reports] == [True, False, False]
 
 
+@pytest.mark.coarse_too
 async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
     """When the first LIST of PDBs gets a 403, as from an API server that is starting, draining three PDB-protected pods
     should take at most one second longer than usual.
@@ -481,6 +487,7 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
     assert await done_at(blocked=True) == await done_at(blocked=False) == {"n2": 4.5, "n3": 6.5, "n4": 8.5, "n5": 10.5}
 
 
+@pytest.mark.coarse_too
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
     """When a PDB blocks an unready pod, `drain` should evict that pod as soon as `currentHealthy` reaches
     `desiredHealthy`. Kubernetes permits this even while `disruptionsAllowed` is 0.
@@ -494,6 +501,7 @@ async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation
     assert (server.elapsed, server.refused) == (5.5, 1)
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
 async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulation, api: Any, way: str) -> None:
     """When a PDB blocks the eviction of one ready pod and two unready pods, the drain's message should suggest
@@ -518,6 +526,7 @@ async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulatio
     assert [reasons[pod] for pod in crashing] == [reasons[ready] + advice] * 2
 
 
+@pytest.mark.coarse_too
 async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -> None:
     """When a webhook denies the eviction of an unready pod, the error from `drain` should not suggest
     `unhealthyPodEvictionPolicy: AlwaysAllow`. That setting helps an unready pod only if a PDB blocks it.
@@ -528,6 +537,7 @@ async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -
     assert str(await failing_drain(api, "n0", timeout=10)).endswith("denied the request: later)")
 
 
+@pytest.mark.coarse_too
 async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: Any) -> None:
     """When a webhook keeps denying the eviction of one of a PDB's pods, `drain` should use the allowed disruptions for
     the other pods, and retry the denied pod once per `retry_interval`.
@@ -542,6 +552,7 @@ async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: 
     assert server.refused == 2
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("verb", ["list", "watch"])
 async def test_blocked_eviction_is_retried_on_a_timer_without_pdb_access(
     server: Simulation, api: Any, verb: str, caplog: pytest.LogCaptureFixture
@@ -580,6 +591,7 @@ async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
     assert server.on("n0") == []
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("dies_at", [0, 10, 50])
 async def test_unreachable_node_leaves_pods_unconfirmed(
     server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
@@ -619,6 +631,7 @@ async def test_dry_run_reports_without_changing_anything(server: Simulation, api
     )
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("callback", [True, False])
 async def test_status_is_reported_on_change_or_else_logged_every_minute(
     server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture

@@ -13,6 +13,8 @@ from .observing import drainer_of, in_seconds
 from .simulation import NODES, PODS, TOLERATES
 from .test_commands import INTERNAL_ERROR
 
+pytestmark = pytest.mark.coarse_too
+
 
 async def follow(server, drainer, deadline, **options):
     """Follow a drain's requeues for at most 100 s, and return the time and the result of each step."""

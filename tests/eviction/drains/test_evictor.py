@@ -14,6 +14,8 @@ from .observing import drainer_of, times_of
 from .simulation import EVICTION, NODES, Simulation
 from .test_commands import FORBIDDEN, failing_drain
 
+pytestmark = pytest.mark.coarse_too
+
 SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
 
 

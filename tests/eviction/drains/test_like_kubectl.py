@@ -47,6 +47,7 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 # ---------------------------------------------------------------- pods that tolerate the cordon
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("arrives_at", [0, 6], ids=["before the drain", "during it"])
 @pytest.mark.parametrize("app", ["web", "operator"])
 async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
@@ -132,6 +133,7 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 # ---------------------------------------------------------------- critical pods
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
     """When an ordinary pod's PDB can never allow a disruption, `drain` should evict a system-critical pod without
@@ -171,6 +173,7 @@ async def test_critical_pod_does_not_wait_forever_for_a_blocked_ordinary_pod(
     assert [at for at, _, name in server.evicted if name == dns] == [pytest.approx(asked_at)]
 
 
+@pytest.mark.coarse_too
 async def test_pod_to_be_evicted_last_stays_while_another_pod_is_blocked(server: Simulation, api: Any) -> None:
     """When the caller asks for one pod to be evicted last and a PDB keeps blocking another pod, `drain` should time out
     rather than break that order.
@@ -361,6 +364,7 @@ async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, 
 # ---------------------------------------------------------------- budgets that change, or may not be read
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 @pytest.mark.parametrize("seconds", [0.5, 4.5])
 async def test_brief_pdb_overlap_is_retried_quickly(
@@ -379,6 +383,7 @@ async def test_brief_pdb_overlap_is_retried_quickly(
     assert server.evicted[0][0] == seconds + 0.5
 
 
+@pytest.mark.coarse_too
 async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Simulation, api: Any) -> None:
     """When an eviction's error changes from "more than one PDB" to an ordinary PDB rejection, the drain should switch
     from quick retries to its usual 30 s interval for blocked pods.
@@ -396,6 +401,7 @@ async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Si
     assert [at for at, _ in server.asked] == [0, 1, 31]
 
 
+@pytest.mark.coarse_too
 async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     """When an eviction gets a 404 that names a PDB, `drain` should retry instead of treating the pod as deleted."""
     server.pod(*server.nodes(1))
@@ -409,6 +415,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     assert (server.elapsed, server.on("n0")) == (1.5, [])
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize(("obstacle", "seconds"), [("budget", 15.5), ("webhook", 10.5)])
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     server: Simulation, api: Any, obstacle: str, seconds: float
@@ -426,6 +433,7 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     assert server.elapsed == seconds
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("state", "options", "failed", "seconds"),
     [
@@ -473,6 +481,7 @@ async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     assert ("a grace period of 3600 s, which the kubelet does not shorten" in error) is bool(asked)
 
 
+@pytest.mark.coarse_too
 async def test_disable_eviction_deletes_pods_despite_pdbs(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -67,6 +67,7 @@ async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None
     assert server.evicted == []
 
 
+@pytest.mark.coarse_too
 async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
     """When removing a pod's labels frees it from a blocking PDB and orphans it a moment later, `drain` should fail
     without evicting the pod. Evicting an orphan requires `force=True`.
@@ -117,6 +118,7 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
     await asyncio.wait_for(drain(api, nodes), timeout)
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
 @pytest.mark.parametrize("apps", ["abc", "aaa"])
@@ -134,6 +136,7 @@ async def test_eviction_is_requested_before_and_after_a_live_migration(
     assert [at for at, _ in server.asked] == [0] * 3 + [MIGRATED_AFTER] * 3
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
 async def test_pdb_status_updates_do_not_postpone_eviction_retries(
@@ -154,6 +157,7 @@ async def test_pdb_status_updates_do_not_postpone_eviction_retries(
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
 async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
@@ -170,6 +174,7 @@ async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
     assert server.refused == asked
 
 
+@pytest.mark.coarse_too
 async def test_pdb_that_is_still_being_processed_causes_no_hot_loop(server: Simulation, api: Any) -> None:
     """When the cached PDB allows a disruption but every eviction gets a 429 saying that the PDB is "still being
     processed", `drain` should send at most ten evictions in 95 s.
@@ -216,6 +221,7 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
     assert (result.nodes["n1"].done, len(server.on("n0"))) == (True, 3)
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
     """When PDBs block three pods for different reasons, `drain` should report the specific reason for each pod, such as
@@ -435,6 +441,7 @@ async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
 # ---------------------------------------------------------------- metrics
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("trouble", "keys"), [("errors", 2), ("several budgets", 2), ("unknown budgets", 2), ("a webhook", 6)]
 )
@@ -514,6 +521,7 @@ async def test_drain_empties_nodes_in_order_on_every_event_loop(
     assert len(server.requests) < 100
 
 
+@pytest.mark.coarse_too
 @pytest.mark.parametrize("response_seconds", [0, 3])
 async def test_deselected_pod_stays_after_a_pdb_rejection(server: Simulation, api: Any, response_seconds: int) -> None:
     """When a pod that a PDB blocks is relabelled so that it no longer matches `pod_selector`, `drain` should finish

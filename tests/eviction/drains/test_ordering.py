@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
+
+import pytest
 
 from eviction import EvictionThrottle, NodeProgress, drain
+from eviction.drains.decide.scheduler import EvictionScheduler
+from informer import Added, Updated
 from informer.testing import match
 from informer.testing.eviction import BUDGETS, budget
 
 from .observing import drain_for, evicted_at
 from .simulation import Simulation
 from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain
+
+pytestmark = pytest.mark.coarse_too
 
 CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
@@ -89,3 +96,22 @@ async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, 
     set_status_at(server, 4, currentHealthy=1)
     assert STUCK_PDB_ADVICE in str(await failing_drain(api, "n0", timeout=20))
     assert (server.asked.count((6, db)), evicted_at(server, dns)) == (1, 6)
+
+
+@pytest.mark.parametrize("seconds_left", [2, 0.001, 0.0004, 0])
+async def test_last_moment_changes_do_not_postpone_a_stuck_pdb(seconds_left: float) -> None:
+    """When a PDB that has lost a pod changes twice just before it would count as stuck, it should still count as stuck
+    five seconds after the loss.
+    """
+    scheduler = EvictionScheduler(wake=Mock(), on_blocked=Mock(), on_unused=Mock(), metrics=None)
+    whole, shrunk = (budget("db", {"app": "db"}, allowed=0, healthy=2, expected=count) for count in (3, 2))
+    scheduler.on_budget(Added(whole, initial=True), "policy/v1")
+    scheduler.on_budget(Updated(whole, shrunk, resync=False), "policy/v1")
+    asyncio.get_running_loop()._jump(5 - seconds_left)  # unlike a sleep, this never lets the timer fire first
+    for _ in range(2):
+        scheduler.on_budget(Updated(shrunk, shrunk, resync=False), "policy/v1")
+    if seconds_left >= 0.001:
+        await asyncio.sleep(seconds_left - 0.001)
+    assert not scheduler.budget(("default", "db")).needs_all
+    await asyncio.sleep(0.002)
+    assert scheduler.budget(("default", "db")).needs_all

@@ -15,6 +15,8 @@ from .observing import drainer_of, evicted_at, times_of
 from .simulation import EVICTION, NODES, Simulation
 from .test_commands import FORBIDDEN, INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain
 
+pytestmark = pytest.mark.coarse_too
+
 
 def owned_by(name: str) -> list[dict[str, Any]]:
     return [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}]

@@ -16,6 +16,8 @@ from .observing import damage, drainer_of, times_of
 from .simulation import NODES, PODS, Simulation
 from .test_commands import FORBIDDEN, logged
 
+pytestmark = pytest.mark.coarse_too
+
 UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 
 
