@@ -15,6 +15,7 @@ import gc
 import inspect
 import os
 import random
+import sys
 from collections.abc import Callable, Generator, Mapping
 
 import attrs
@@ -24,6 +25,7 @@ from hypothesis.internal.conjecture import providers
 
 from informer.testing.virtual import VirtualTimeLoop
 from tests.hosts import HOSTS, CoarseLoop, TickingLoop, eager
+from tests.ports import create_server_on_a_reserved_port
 
 USER_ENVIRONMENT = dict(os.environ)
 
@@ -44,6 +46,10 @@ else:
 
 if os.environ.get("INFORMER_TEST_HOST") == "ticking":
     VirtualTimeLoop.time = TickingLoop.time  # also for the tests that make a loop themselves
+
+# This applies to all tests, because the released tests and the manual's examples stop servers too, and cannot use a helper.
+if sys.platform == "linux":
+    asyncio.BaseEventLoop.create_server = create_server_on_a_reserved_port
 
 
 def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
