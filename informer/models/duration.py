@@ -31,7 +31,8 @@ class Duration(timedelta):
     as in `Duration(minutes=10)`, and `Duration.parse` takes a string. `str()` returns Go's format, and arithmetic that
     would return a `timedelta` returns a `Duration`.
 
-    Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`.
+    Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`. A duration below a
+    microsecond, such as `1ns`, is read as zero, which `Deadline.since` treats as no limit by default.
     """
 
     __slots__ = ()
