@@ -43,6 +43,14 @@ def test_thread_does_not_run_uvloop(kubeconfig, policy, kind):
     assert asyncio.get_event_loop_policy() is policy
 
 
+def test_replaced_loop_is_closed(kubeconfig, policy):
+    """When the policy's loop is not used, it should be closed, so that no connection leaks its file descriptors."""
+    unused = uvloop.new_event_loop()
+    policy.new_event_loop = lambda: unused
+    with blocking.connect(kubeconfig):
+        assert unused.is_closed()
+
+
 def test_subclass_of_an_asyncio_loop_is_honoured(kubeconfig, policy):
     """When the policy returns a subclass of asyncio's loop, it should run that loop, and register it with the policy."""
 

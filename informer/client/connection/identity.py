@@ -132,8 +132,8 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
         try:
             await load()
         except NotImplementedError:
-            # Before Python 3.14, only uvloop can start a subprocess under uvloop's policy, but a blocking connection
-            # runs asyncio's loop. `asyncio.run` uses the policy's loop.
+            # A blocking connection runs asyncio's loop even under uvloop's policy. Before Python 3.14, that loop needs
+            # a child watcher for a subprocess, and the policy has none. `asyncio.run` uses the policy's own loop.
             await asyncio.to_thread(lambda: asyncio.run(load()))
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret

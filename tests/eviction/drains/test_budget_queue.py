@@ -16,8 +16,6 @@ from eviction.drains.decide.budget_queue import BudgetQueue, QueueEntry, decide
 from eviction.drains.decide.node_state import NodeState
 from eviction.drains.decide.pod_state import PENDING, PodState, State
 
-pytestmark = pytest.mark.coarse_too
-
 NOW = 100.0
 RULES: Any = None
 PODS = st.builds(
