@@ -64,6 +64,15 @@ def test_subclass_of_an_asyncio_loop_is_honoured(kubeconfig, policy):
         assert in_thread_of(client, policy.get_event_loop) is loop
 
 
+def test_closed_loop_does_not_stay_registered(kubeconfig, policy):
+    """When all threads share the policy's current loop, as under gevent, it should not leave its closed loop there."""
+    registered = []
+    policy.set_event_loop = registered.append
+    with blocking.connect(kubeconfig) as client:
+        loop = in_thread_of(client, asyncio.get_running_loop)
+    assert registered == [loop, None]
+
+
 def test_gcp_provider_can_run_its_command(server, policy, tmp_path):
     """When the process has uvloop's policy, it should still get a token from the `gcp` auth provider's subprocess."""
     server.tokens = {"s3cret"}
