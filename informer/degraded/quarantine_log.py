@@ -1,16 +1,14 @@
 """Logs quarantined objects, with rate limits that keep them visible without flooding the log.
 
 An object is logged when it is quarantined, when it starts terminating, and then once per interval, up to a total of
-`LINES` such lines per interval. If an object was logged, one more line reports its recovery or deletion. Each record is
-a single printable line of less than 4 KiB.
+`LINES` such lines per interval, which a `LogSchedule` shares among the objects. If an object was logged, one more line
+reports its recovery or deletion. Each record is a single printable line of less than 4 KiB.
 """
 
 from __future__ import annotations
 
 import logging
-from collections import deque
 from collections.abc import Mapping
-from heapq import nsmallest
 from typing import Any
 
 from attrs import Factory, define, evolve, field
@@ -19,11 +17,11 @@ from informer.core import fix_commands
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.core.problems import excerpt
 from informer.core.quarantined import QuarantinedObject
+from informer.degraded.log_schedule import AT_ONCE, LogSchedule
 
 # The maximum number of ERROR lines about individual objects per interval, however many objects are quarantined.
 LINES = 100
 
-_AT_ONCE = float("-inf")
 _LINE = 3900
 _KEY = 530  # room for a namespace and a name of 253 characters each
 _SUMMARY = 1500
@@ -48,8 +46,8 @@ class _History:
     uid: str
     terminating: bool = False
     reported_bad: bool = False
-    next_line: float = _AT_ONCE
-    next_end: float = _AT_ONCE
+    next_line: float = AT_ONCE
+    next_end: float = AT_ONCE
 
 
 @define
@@ -74,8 +72,8 @@ class QuarantineLog:
     # The entries that have left the quarantine, without their JSON, each with True if it recovered and False if it was
     # deleted. An entry stays here until its `next_end`.
     _ended: dict[str, tuple[QuarantinedObject, bool]] = field(factory=dict, init=False)
-    _line_times: deque[float] = field(
-        default=Factory(lambda self: deque([_AT_ONCE] * self.lines, self.lines), takes_self=True), init=False
+    _schedule: LogSchedule = field(
+        default=Factory(lambda self: LogSchedule(self.interval, self.lines), takes_self=True), init=False
     )
     _next_summary: dict[str, float] = field(factory=dict, init=False)
 
@@ -93,11 +91,13 @@ class QuarantineLog:
         if history is None or history.uid != entry.uid:
             history = self._histories[entry.key] = _History(entry.uid)
         if entry.terminating and not history.terminating:
-            history.terminating, history.next_line = True, _AT_ONCE
+            history.terminating, history.next_line = True, AT_ONCE
+        self._schedule.put(entry.key, history.next_line, terminating=history.terminating)
 
     def end(self, entry: QuarantinedObject, now: float, *, recovered: bool) -> None:
         """Record that an object has recovered or was deleted, and log that unless the rate limit delays it."""
         self._ended[entry.key] = evolve(entry, raw=None), recovered
+        self._schedule.remove(entry.key)
         self._log_end(entry.key, now)
 
     def log_due(
@@ -109,21 +109,13 @@ class QuarantineLog:
             now: The current time.
             failure: The current `Quarantine.failure`.
             reminders: Whether to repeat objects that were logged before. If False, only objects that are newly
-                quarantined, terminating, recovered or deleted are logged.
+                quarantined, terminating, recovered or deleted are logged, and the reminders that they would displace.
             at_most: The maximum number of invalid objects to log in this call.
         """
         for key in tuple(self._ended):
             self._log_end(key, now)
-        budget = sum(time <= now - self.interval for time in self._line_times)
-        if budget:  # skips the scan of all entries; in a large quarantine the budget is usually spent
-            latest = now if reminders else _AT_ONCE
-            due = (
-                (not history.terminating, history.next_line, key)
-                for key, history in self._histories.items()
-                if history.next_line <= latest and key not in self._ended
-            )
-            for _, _, key in nsmallest(min(budget, at_most), due):
-                self._log_bad(self.entries[key], now, failure)
+        for key in self._schedule.choose(now, reminders=reminders, at_most=at_most):
+            self._log_bad(self.entries[key], now, failure)
         self._log_summaries(now, failure)
 
     def _log_bad(self, entry: QuarantinedObject, now: float, failure: InformerError | None) -> None:
@@ -132,7 +124,7 @@ class QuarantineLog:
         first = not history.reported_bad
         still = "" if first else " still"  # otherwise a reminder would look like a second incident
         history.reported_bad, history.next_line = True, now + self.interval
-        self._line_times.append(now)
+        self._schedule.put(entry.key, history.next_line, terminating=history.terminating)
         state = f" {entry.termination}: it" if entry.terminating else ""
         head = f"{_who(entry)}{state}{still} cannot be read and is withheld: {excerpt(entry.summary, _SUMMARY)}"
         # The note precedes the fix command, which people and scripts copy up to the end of the line.
@@ -151,19 +143,20 @@ class QuarantineLog:
         if not history.reported_bad:
             del self._histories[key], self._ended[key]
             return
-        history.reported_bad, history.next_line, history.next_end = False, _AT_ONCE, now + self.interval
+        history.reported_bad, history.next_line, history.next_end = False, AT_ONCE, now + self.interval
         entry, recovered = self._ended[key]
         what = "has recovered and is no longer withheld" if recovered else "is gone: deleted or left the selection"
         self.logger.warning("%s %s", _who(entry), what, extra=_extra(entry, "recovered" if recovered else "deleted"))
 
     def _log_summaries(self, now: float, failure: InformerError | None) -> None:
         """Log a WARNING if every object is invalid, and an ERROR with the total if there are too many to log
-        individually.
+        individually, or if the limit holds back the news of a quarantine or a termination.
         """
         if isinstance(failure, AllObjectsBadError) and self._summary_due("all", now):
             resource = next(iter(self.entries.values())).resource
             self.logger.warning("%s", failure, extra={"resource": str(resource), "quarantine_event": "all"})
-        if len(self.entries) > self.lines and self._summary_due("summary", now):
+        too_many = len(self.entries) > self.lines or self._schedule.holds_back_news(now)
+        if too_many and self._summary_due("summary", now):
             resource = next(iter(self.entries.values())).resource
             count, terminating = len(self.entries), sum(entry.terminating for entry in self.entries.values())
             self.logger.error(
@@ -183,7 +176,7 @@ class QuarantineLog:
 
     def _summary_due(self, event: str, now: float) -> bool:
         """Return True at most once per interval for each kind of summary."""
-        if self._next_summary.get(event, _AT_ONCE) > now:
+        if self._next_summary.get(event, AT_ONCE) > now:
             return False
         self._next_summary[event] = now + self.interval
         return True

@@ -63,6 +63,12 @@ class AnyCourse(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.rig = Rig()
+        self.terminating: set[tuple[str, str]] = set()  # by key and UID, because Kubernetes never undoes a deletion
+
+    def add(self, key, uid, terminating):
+        if terminating:
+            self.terminating.add((key, uid))
+        self.rig.add(key, uid=uid, terminating=(key, uid) in self.terminating)
 
     @rule(seconds=st.sampled_from([0.0, 1.0, 19.0, 20.0, 50.0, 100.0, 1000.0]))
     def wait(self, seconds):
@@ -71,13 +77,13 @@ class AnyCourse(RuleBasedStateMachine):
     @rule(key=KEYS, terminating=st.booleans(), uid=st.sampled_from("uuuv"))
     def becomes_bad(self, key, terminating, uid):
         if key not in self.rig.entries:
-            self.rig.add(key, terminating=terminating, uid=uid)
+            self.add(key, uid, terminating)
 
     @rule(key=KEYS)
     def begins_to_terminate(self, key):
         old = self.rig.entries.get(key)
         if old is not None and not old.terminating:
-            self.rig.add(key, uid=old.uid, terminating=True)
+            self.add(key, old.uid, terminating=True)
 
     @rule(key=KEYS, recovered=st.booleans())
     def ends(self, key, recovered):
@@ -111,6 +117,8 @@ class AnyCourse(RuleBasedStateMachine):
     def nothing_piles_up(self):
         log = self.rig.log
         assert log._histories.keys() == self.rig.entries.keys() | log._ended.keys()
+        scheduled = [key for queue in log._schedule._queues.values() for key in queue.due_at]
+        assert sorted(scheduled) == sorted(self.rig.entries)
 
     def teardown(self):
         for key in [key for key, old in self.rig.entries.items() if old.terminating]:
