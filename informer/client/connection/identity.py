@@ -128,13 +128,17 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
         async with portable(asyncio.timeout(exec_plugin.SECONDS)):
             await config.load_kube_config_from_dict(content, "-", client_configuration=settings)
 
+    def load_on_policy_loop() -> None:
+        with asyncio.Runner() as runner:  # nest_asyncio replaces `asyncio.run` with one that creates no loop
+            runner.run(load())
+
     try:
         try:
             await load()
         except NotImplementedError:
             # A blocking connection runs asyncio's loop even under uvloop's policy. Before Python 3.14, that loop needs
-            # a child watcher for a subprocess, and the policy has none. `asyncio.run` uses the policy's own loop.
-            await asyncio.to_thread(lambda: asyncio.run(load()))
+            # a child watcher for a subprocess, and the policy has none.
+            await asyncio.to_thread(load_on_policy_loop)
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
         also = [kind for kind in (OSError, ValueError) if isinstance(error, kind)]
