@@ -7,11 +7,10 @@ An object has *news* if its quarantine or its termination has not been logged ye
 3. Once the limit is reached, the log is *behind* until nothing is due. A stream of short-lived invalid objects could then
    take every line, so news alternates with the object that has waited longest (`_Queue.alternating`).
 
-A new object thus does not wait for the reminders of all old ones, and an object that stays invalid is named at least every
-2 + n / (lines / 2) intervals. Its reminder is due after one interval, the limit can be used up for a second one, and from
-then on, half of the lines go to the objects that are ahead of it. Here n counts the objects of its group that stay
-quarantined for a whole interval, because the others have left by then. Each line about a terminating object can delay the
-other group by another interval / lines.
+A new object thus does not wait for the reminders of all old ones, and a lasting object is named within the bound that
+`Quarantine` states. Its reminder is due after one interval, and the limit can stay used up for a second interval. After
+that, half of the lines go to the objects that have waited longest. Only objects that have stayed quarantined for the
+whole first interval can have waited longer than this one.
 """
 
 from __future__ import annotations
@@ -56,17 +55,20 @@ class LogSchedule:
 
         Args:
             now: The current time.
-            reminders: If False, stop once no news is left. Reminders are then chosen only while the log is behind.
+            reminders: If False, stop once no news is left, and include reminders only while the log is behind.
             at_most: The maximum number of keys.
         """
         count = min(self._free_lines(now), at_most)
         if self._is_behind:
-            orders = [queue.alternating(now, count) for queue in self._queues.values()]
+            # News takes up to two lines in its queue. Without this cap, one new object could make all reminders of
+            # terminating objects go out at once, and leave no line for itself.
+            per_queue = count if reminders else min(count, 2 * self._count_news())
+            orders = [queue.alternating(now, per_queue) for queue in self._queues.values()]
         else:
             orders = [queue.news_first(now if reminders else AT_ONCE, count) for queue in self._queues.values()]
         keys = chain(*orders)  # lazy, so a queue is scanned only if a line is free for it
         for _ in range(count):
-            if not (reminders or self._has_news()):
+            if not (reminders or self._count_news()):
                 return
             key = next(keys, None)
             if key is None:  # a line is free, and nothing is due
@@ -79,10 +81,10 @@ class LogSchedule:
 
     def holds_back_news(self, now: float) -> bool:
         """Return whether an object has news that the limit keeps out of the log."""
-        return self._has_news() and self._is_at_limit(now)
+        return self._count_news() > 0 and self._is_at_limit(now)
 
-    def _has_news(self) -> bool:
-        return any(queue.news for queue in self._queues.values())
+    def _count_news(self) -> int:
+        return sum(len(queue.news) for queue in self._queues.values())
 
     def _free_lines(self, now: float) -> int:
         return sum(time <= now - self._interval for time in self._line_times)

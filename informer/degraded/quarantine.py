@@ -63,11 +63,11 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
     Args:
         remind_every: The number of seconds between two reminders (ERROR lines) about the same object, on the event
-            loop's clock. At most 100 objects are logged in that time, so in a larger quarantine each is repeated less
+            loop's clock. At most 100 objects are logged in this interval, so in a larger quarantine each is repeated less
             often. While a watch is open, an object that stays invalid is named at least every 2 + n / 50 intervals, where
             n counts the objects that stay invalid for a whole interval. By default, that is 900 s for 50 such objects,
-            however many others come and go. Terminating objects go first, so each line about one of them can delay the
-            other objects by a further hundredth of the interval.
+            beside any number that are invalid for less than 300 s. Terminating objects go first, so each line about one
+            of them can delay the other objects by a further hundredth of the interval.
         max_entries: If more objects than this are quarantined at the end of a complete list, that list fails with
             `TooManyBadObjectsError`. None means no limit.
         max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. Beyond it, the oldest
@@ -322,8 +322,8 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             raise failure
 
     def log_pending(self, *, reminders: bool = False) -> None:
-        """Log the objects that are newly quarantined, terminating, recovered or deleted. With `reminders`, also log all due
-        reminders. Otherwise, a reminder is logged only if new objects would displace it.
+        """Log the objects that are newly quarantined, terminating, recovered or deleted. With `reminders`, also log due
+        reminders. Once the limit has been reached, a few reminders may precede a new object even without `reminders`.
         """
         self._log.log_due(self._time(), self.failure, reminders=reminders)
 

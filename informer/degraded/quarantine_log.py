@@ -109,7 +109,7 @@ class QuarantineLog:
             now: The current time.
             failure: The current `Quarantine.failure`.
             reminders: Whether to repeat objects that were logged before. If False, only objects that are newly
-                quarantined, terminating, recovered or deleted are logged, and the reminders that they would displace.
+                quarantined, terminating, recovered or deleted are logged, unless the `LogSchedule` is behind.
             at_most: The maximum number of invalid objects to log in this call.
         """
         for key in tuple(self._ended):

@@ -12,7 +12,7 @@ from tests.kubeconfigs import Plugin, write
 pytestmark = pytest.mark.long
 
 # A loop that misses a thread's result sleeps until its next timer. This program postpones the timers by a day, so such
-# a loop hangs, however fast the machine is.
+# a loop hangs, however fast the machine is. Python 3.11 always wakes the loop, so only newer ones can fail this way.
 UNDER_GEVENT = """
     import gevent.monkey
     gevent.monkey.patch_all()

@@ -143,6 +143,22 @@ async def test_fifty_lasting_objects_are_named_beside_batches(options):
     assert_within_the_limits(log)
 
 
+async def test_terminating_objects_are_named_beside_batches_of_others():
+    """When batches that are not terminating claim the lines as soon as they are free, it should still name each of 50
+    terminating objects every 900 s.
+    """
+    fifty = lasting(50, since=2, state="terminating")
+    log = await play([*short_lived(range(1, 2000, 300), 60, size=150), *fifty], 2000)
+    assert max(log.longest_silence(change.name, since=2) for change in fifty) <= 900
+
+
+async def test_new_object_does_not_flush_the_reminders_of_terminating_ones():
+    """When many lines are free and the reminders of 100 terminating objects are due, it should name new objects at once."""
+    news = [Change(310, "young", "invalid"), Change(320, "younger", "terminating")]
+    log = await play([*lasting(100, state="terminating"), *news], 330)
+    assert (log.times("young"), log.times("younger")) == ([310], [320])
+
+
 async def test_changing_object_keeps_its_place():
     """When a lasting object is updated every few seconds beside a stream, it should still be named every 900 s."""
     updates = [Change(time, "web", "invalid") for time in range(200, 1500, 10)]

@@ -137,7 +137,7 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
             await load()
         except NotImplementedError:
             # A blocking connection runs asyncio's loop even under uvloop's policy. Before Python 3.14, that loop needs
-            # a child watcher for a subprocess, and the policy has none.
+            # a child watcher for a subprocess, and the policy has none. The policy's own loop needs no watcher.
             await asyncio.to_thread(load_on_policy_loop)
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
