@@ -280,6 +280,10 @@ class StorePendingList(Generic[T]):
         """Replace the store's content with this list, which is now complete."""
         await self._publish(self, resource_version)
 
+    def release(self) -> None:
+        """Drop the references to the collected objects and to the old state."""
+        self._old, self._found = State(), {}
+
     async def build(self, time_slice: TimeSlice, *, initial: bool) -> tuple[State[T], dict[type, list[Delta[T]]]]:
         """Return the new state and the deltas for the handlers. The work is done in time slices, while readers use the
         old state.
@@ -288,8 +292,7 @@ class StorePendingList(Generic[T]):
         references at once would block the event loop for milliseconds.
         """
         old, found = self._old, self._found
-        # drop these references, so that the store can free the old objects in slices
-        self._old, self._found = State(), {}
+        self.release()  # so that the store can free the old objects in slices
         new: State[T] = State(cast("dict[str, Item[T]]", found), unidentifiable=self.unidentifiable)
         new.indexes = {name: index.empty_copy() for name, index in old.indexes.items()}
         deltas: dict[type, list[Delta[T]]] = {Removed: [], Quarantined: [], Updated: [], Added: []}  # client-go's order

@@ -208,6 +208,9 @@ class _Tracker:
             self.discard(key)
         self._end_if_none_left()
 
+    def release(self) -> None:
+        """Do nothing, because a tracker keeps no objects."""
+
     def apply(self, event: Item[KubeObject] | Withheld | Deleted[KubeObject], /) -> None:
         if isinstance(event, Deleted):
             self.discard(event.key)

@@ -176,6 +176,9 @@ class List:
         self.store.calls.append(f"all {resource_version}: {' '.join(words)}".rstrip())
         self.store.unidentifiable = self.unidentifiable
 
+    def release(self) -> None:
+        self.found.clear()
+
 
 @define(eq=False)
 class ReflectorStore:
