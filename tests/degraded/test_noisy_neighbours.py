@@ -229,8 +229,15 @@ async def test_order_below_the_limit():
 async def test_usual_order_returns_once_the_log_has_caught_up():
     """When the limit was reached long ago, it should no longer put reminders between the lines of new objects."""
     batches = [*short_lived([1], 60, size=150), *short_lived([901], 60, size=3, prefix="new")]
-    log = await play([*lasting(10), *batches], 902)
-    assert [name for time, name, _ in log.lines if time == 901] == ["new-901-0", "new-901-1", "new-901-2"]
+    log = await play([*lasting(10, since=600), *batches], 904)  # nine reminders are overdue when the new objects arrive
+    assert log.summaries[0] == 1  # the limit was reached
+    assert [(time, name) for time, name, _ in log.lines if time >= 900] == [
+        (900, "web-0"),
+        (901, "new-901-0"),
+        (901, "new-901-1"),
+        (901, "new-901-2"),
+        (903, "web-1"),
+    ]
 
 
 async def test_new_object_does_not_wait_for_old_ones():
