@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -52,7 +52,7 @@ def _filter(logger: logging.Logger, /, record: logging.LogRecord) -> bool | logg
     # From Python 3.12 on, a filter can return another record.
     fields = vars(result if isinstance(result, logging.LogRecord) else record)
     has_our_resource = isinstance(fields.get("resource"), str) and _is_ours(logger, fields)
-    if has_our_resource and _reaches_google(logger, record.levelno):
+    if has_our_resource and any(map(_is_googles_own, _handlers(logger, record.levelno))):
         del fields["resource"]
     return result
 
@@ -62,11 +62,24 @@ def _is_ours(logger: logging.Logger, fields: Mapping[str, object]) -> bool:
     return logger.name.startswith(("informer.", "eviction.")) or "quarantine_event" in fields
 
 
-def _reaches_google(logger: logging.Logger, level: int) -> bool:
-    """Return whether a record of this level reaches a `CloudLoggingHandler` of the logger or of its ancestors."""
-    google = getattr(sys.modules.get("google.cloud.logging_v2.handlers.handlers"), "CloudLoggingHandler", None)
-    if not isinstance(google, type):  # The program has not imported the package, or its tests have mocked it.
+def _handlers(logger: logging.Logger, level: int) -> Iterator[logging.Handler]:
+    """Yield the handlers of the logger and of its ancestors that receive a record of this level."""
+    yield from (handler for handler in logger.handlers if level >= handler.level)
+    if logger.propagate and logger.parent is not None:
+        yield from _handlers(logger.parent, level)
+
+
+def _is_googles_own(handler: logging.Handler) -> bool:
+    """Return whether a handler is a `CloudLoggingHandler` that the program has not customized.
+
+    A filter or an override may already reject our records or rename the field. That program works, and may rely on the
+    field. Calling its code to find out is not safe, because a filter that drops duplicates would then drop the record.
+    """
+    google: Any = sys.modules.get("google.cloud.logging_v2.handlers.handlers")
+    cls = getattr(google, "CloudLoggingHandler", None)
+    if not isinstance(cls, type) or not isinstance(handler, cls):  # The program's tests may have mocked the package.
         return False
-    if any(isinstance(handler, google) and level >= handler.level for handler in logger.handlers):
-        return True
-    return logger.propagate and logger.parent is not None and _reaches_google(logger.parent, level)
+    for name in ("handle", "filter", "emit"):
+        if getattr(getattr(handler, name), "__func__", None) is not getattr(cls, name):
+            return False
+    return all(type(one) is google.CloudLoggingFilter for one in handler.filters)

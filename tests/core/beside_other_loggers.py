@@ -9,9 +9,9 @@ import inspect
 import io
 import json
 import logging
-import logging.handlers
 import queue
 from contextlib import nullcontext
+from logging.handlers import MemoryHandler, QueueHandler, QueueListener
 
 import loguru
 import pytest
@@ -24,6 +24,7 @@ from google.cloud.logging.handlers.transports import Transport
 from informer import Quarantine
 from tests.core.logging_programs import factory_setting, handled_by, run_troubled_operator
 from tests.core.test_log_fields import outline, sync_with_invalid_objects
+from tests.observability.test_logging_page import table
 from tests.support import WIDGETS
 
 PLACE = Resource("global", {})
@@ -97,30 +98,62 @@ async def test_loggers_filter_still_sees_resource(google):
     assert [one.kube_resource for one in google.transport.records] == [str(WIDGETS)]
 
 
-@pytest.mark.parametrize("buffer", ["queue", "memory"])
-async def test_filter_protects_a_handler_behind_another(google, buffer):
-    """When Google's handler is behind a queue or a `MemoryHandler` whose filter removes `resource`, it should get the line."""
+def move_to_label(record):
+    record.labels = {"kind": vars(record).pop("resource")}
+    return True
+
+
+class Labelling(CloudLoggingHandler):
+    def handle(self, record):
+        move_to_label(record)
+        return super().handle(record)
+
+
+async def test_handler_that_rejects_the_records_leaves_resource_to_others(caplog, google):
+    """When the program's filter keeps the library's records from Google's handler, it should keep `resource`."""
+    google.addFilter(logging.Filter("program"))
+    with handled_by(google):
+        await sync_with_invalid_objects(1)
+    assert [one.resource for one in caplog.records] == [str(WIDGETS)]
+    assert google.transport.records == []
+
+
+@pytest.mark.parametrize("how", ["filter", "subclass"])
+async def test_handler_that_renames_resource_still_finds_it(google, how):
+    """When the program's filter or subclass of Google's handler moves `resource` to a label, it should find the field."""
+    if how == "filter":
+        google.filters.insert(0, move_to_label)
+    else:
+        google = Labelling(google.client, transport=KeepingTransport, resource=PLACE)
+    with handled_by(google, "informer"):
+        await sync_with_invalid_objects(1)
+    assert [one.labels for one in google.transport.records] == [{"kind": str(WIDGETS)}]
+
+
+@pytest.mark.parametrize("setup", ["queue", "memory", "own filter"])
+async def test_removing_resource_as_the_manual_says(google, monkeypatch, setup):
+    """When Google's handler is behind a queue or a `MemoryHandler`, or has the program's filter, and the loggers in the
+    manual's row have a filter that removes `resource`, it should work on and deliver the lines.
+    """
 
     def drop_resource(record):
-        if record.name.startswith("informer."):
-            vars(record).pop("resource", None)
+        vars(record).pop("resource", None)
         return True
 
-    records = queue.SimpleQueue()
-    front = (
-        logging.handlers.QueueHandler(records)
-        if buffer == "queue"
-        else logging.handlers.MemoryHandler(9, target=google)
-    )
-    front.addFilter(drop_resource)
-    listener = logging.handlers.QueueListener(records, google)
+    (row,) = [row for row in table("Field") if row[0] == "`resource`"]
+    for name in row[1].split(", "):
+        logger = logging.getLogger(name.strip("`"))
+        monkeypatch.setattr(logger, "filters", [*logger.filters, drop_resource])
+    google.addFilter(lambda _record: True)
+    listener = QueueListener(queue.SimpleQueue(), google)
+    first = {"queue": QueueHandler(listener.queue), "memory": MemoryHandler(1, target=google), "own filter": google}
     listener.start()
     try:
-        with handled_by(front):
-            await sync_with_invalid_objects(1)
+        with handled_by(first[setup]):
+            await run_troubled_operator()
     finally:
         listener.stop()
-    assert [one.object_name for one in google.transport.records] == ["bad-00"]
+    assert {"informer.degraded", "informer.reflector"} <= {one.name for one in google.transport.records}
 
 
 async def test_structured_log_handler_gets_todays_records(caplog):
