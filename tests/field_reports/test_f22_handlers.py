@@ -71,7 +71,8 @@ async def test_failing_or_blocked_handlers_do_not_affect_others(world: World) ->
     asyncio_loop.wait_for_threads = False  # a blocked thread must not stop the clock
     lines = [watch_line("MODIFIED", widget_json(f"w{i % KEYS}", str(1001 + i))) for i in range(EVENTS)]
     world.on_list(list_json("1000", [widget_json(f"w{i}", "1") for i in range(KEYS)]))
-    world.on_watch([*[b"".join(lines[i : i + 500]) for i in range(0, EVENTS, 500)], Wait(60)])
+    # The pause lets the handlers finish the list. Together with the events it would exceed `max_backlog` on a fast machine.
+    world.on_watch([Wait(1), *[b"".join(lines[i : i + 500]) for i in range(0, EVENTS, 500)], Wait(60)])
     world.on_watch(SILENT, times=None)
     raising, raising_async, fine, fine_async, slow, blocked = (
         Seen(name) for name in ("H1", "H1 async", "H2", "H2 async", "H3", "H3 in a thread")
