@@ -20,7 +20,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from datetime import date
 from functools import partial
-from importlib import import_module
 from typing import Any, TypeAlias, get_args
 
 from attrs import define, field
@@ -392,15 +391,15 @@ def validator(schema: Schema) -> Any:
         ImportError: `jsonschema` is not installed.
     """
     try:
-        library = import_module("jsonschema")
+        import jsonschema  # noqa: PLC0415 - it is an extra; `import_module` would hide it from PyInstaller
     except ImportError as error:
         raise ImportError(
             "checks.schema needs the library jsonschema: pip install 'kube-informer[schema]'", name="jsonschema"
         ) from error
-    invalid = library.exceptions.ValidationError
-    plain = library.Draft4Validator.VALIDATORS
-    extended = library.validators.extend(
-        library.Draft4Validator,
+    invalid = jsonschema.exceptions.ValidationError
+    plain = jsonschema.Draft4Validator.VALIDATORS
+    extended = jsonschema.validators.extend(
+        jsonschema.Draft4Validator,
         {word: partial(_unless_null, plain[word]) for word in ("allOf", "anyOf", "not", "oneOf")}
         | {
             "enum": partial(_enum, invalid),

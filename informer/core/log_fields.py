@@ -49,8 +49,9 @@ def _filter(logger: logging.Logger, /, record: logging.LogRecord) -> bool | logg
     That handler expects its own class `Resource` there. The filters run first, because one of them may rename the field.
     """
     result: bool | logging.LogRecord = type(logger).filter(logger, record)
-    # From Python 3.12 on, a filter can return another record.
-    fields = vars(result if isinstance(result, logging.LogRecord) else record)
+    if isinstance(result, logging.LogRecord):
+        record = result  # From Python 3.12 on, a filter can replace the record, and with it the level.
+    fields = vars(record)
     has_our_resource = isinstance(fields.get("resource"), str) and _is_ours(logger, fields)
     if has_our_resource and any(map(_is_googles_own, _handlers(logger, record.levelno))):
         del fields["resource"]
@@ -82,4 +83,5 @@ def _is_googles_own(handler: logging.Handler) -> bool:
     for name in ("handle", "filter", "emit"):
         if getattr(getattr(handler, name), "__func__", None) is not getattr(cls, name):
             return False
-    return all(type(one) is google.CloudLoggingFilter for one in handler.filters)
+    googles_filter = getattr(google, "CloudLoggingFilter", None)  # google-cloud-logging has had it only since 2.4.
+    return all(type(one) is googles_filter for one in handler.filters)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import dis
 import json
 import sys
 
@@ -163,6 +164,12 @@ def test_missing_jsonschema_error_names_the_extra(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setitem(sys.modules, "jsonschema", None)
     with pytest.raises(ImportError, match=r"pip install 'kube-informer\[schema\]'"):
         checks.schema(crd(SPEC_SCHEMA))
+
+
+def test_jsonschema_is_imported_by_a_statement() -> None:
+    """When a tool such as PyInstaller searches the bytecode for the modules to bundle, it should find jsonschema."""
+    instructions = dis.get_instructions(crd_schema.validator)
+    assert "jsonschema" in [one.argval for one in instructions if one.opname == "IMPORT_NAME"]
 
 
 async def test_scan_combines_the_schema_with_other_checks() -> None:

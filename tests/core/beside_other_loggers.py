@@ -77,6 +77,15 @@ async def test_resource_stays_in_records_that_do_not_reach_google(caplog, google
     assert google.transport.records == []
 
 
+@pytest.mark.parametrize("level", [logging.WARNING, logging.ERROR])
+async def test_googles_handler_gets_records_of_exactly_its_level(google, level):
+    """When a record has exactly the level of Google's handler, it should work on and deliver that record."""
+    google.setLevel(level)
+    with handled_by(google):
+        await run_troubled_operator()
+    assert min(one.levelno for one in google.transport.records) == level
+
+
 async def test_programs_own_resource_reaches_google(google):
     """When a quarantine shares the program's logger, it should omit its own `resource`, and leave the program's."""
     with handled_by(google):
@@ -128,6 +137,27 @@ async def test_handler_that_renames_resource_still_finds_it(google, how):
     with handled_by(google, "informer"):
         await sync_with_invalid_objects(1)
     assert [one.labels for one in google.transport.records] == [{"kind": str(WIDGETS)}]
+
+
+@pytest.mark.parametrize("method", ["handle", "filter", "emit"])
+async def test_override_of_any_method_still_finds_resource(google, method):
+    """When the program's subclass of Google's handler diverts the records in any one method, it should find `resource`."""
+    diverted = []
+    subclass = type("Diverting", (CloudLoggingHandler,), {method: lambda _self, record: diverted.append(record)})
+    with handled_by(subclass(google.client, transport=KeepingTransport, resource=PLACE)):
+        await sync_with_invalid_objects(1)
+    assert [one.resource for one in diverted] == [str(WIDGETS)]
+
+
+async def test_google_release_without_its_own_filter_class(caplog, google, monkeypatch):
+    """When google-cloud-logging has no `CloudLoggingFilter`, as before 2.4, and the program's filter keeps the library's
+    records from Google's handler, it should work on after a 503 and keep `resource`.
+    """
+    monkeypatch.delattr("google.cloud.logging_v2.handlers.handlers.CloudLoggingFilter")
+    google.filters = [logging.Filter("program")]
+    with handled_by(google):
+        await run_troubled_operator()
+    assert {one.resource for one in caplog.records if one.name == "informer.reflector"} == {str(WIDGETS)}
 
 
 @pytest.mark.parametrize("setup", ["queue", "memory", "own filter"])

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import ast
+import copy
 import logging
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -127,6 +130,35 @@ async def test_later_patch_of_make_record_takes_effect(caplog):
     with patch.object(logging.Logger, "makeRecord", traced), factory_setting("namespace"):
         await sync_with_invalid_objects(1)
     assert [(one.trace_id, one.object_name) for one in caplog.records] == [(7, "bad-00")]
+
+
+class LikeGooglesHandler(logging.Handler):
+    """Replaces Google's handler, because CI installs that package only on Python 3.11."""
+
+    def emit(self, record):
+        assert not hasattr(record, "resource")
+
+
+@pytest.mark.parametrize(
+    ("google_level", "copy_level"), [(logging.ERROR, logging.WARNING), (logging.CRITICAL, logging.CRITICAL)]
+)
+async def test_level_of_a_filters_copy_selects_the_handlers(caplog, monkeypatch, google_level, copy_level):
+    """When a logger's filter returns a copy of an error with another level, it should omit `resource` only if Google's
+    handler receives the copy. Python 3.11 ignores the copy, so there the original's level should decide.
+    """
+
+    def change_level(record):
+        changed = copy.copy(record)
+        changed.levelno = copy_level
+        return changed
+
+    module = SimpleNamespace(CloudLoggingHandler=LikeGooglesHandler)
+    monkeypatch.setitem(sys.modules, "google.cloud.logging_v2.handlers.handlers", module)
+    monkeypatch.setattr(logging.getLogger("program.copying"), "filters", [change_level])
+    with handled_by(LikeGooglesHandler(google_level)):
+        await sync_with_invalid_objects(1, Quarantine(logger="program.copying"))
+    level = copy_level if sys.version_info >= (3, 12) else logging.ERROR
+    assert [(one.levelno, hasattr(one, "resource")) for one in caplog.records] == [(level, level < google_level)]
 
 
 @pytest.mark.parametrize("error", [KeyError("namespace"), AttributeError("resource")])

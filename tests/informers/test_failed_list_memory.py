@@ -53,8 +53,11 @@ class Census:
         resize(cluster, NAMES, 7)
         await asyncio.sleep(HOUR)
         assert [widget.size for widget in informer.lister.list()] == [7] * len(NAMES)
+        return self.alive() - len(NAMES)
+
+    def alive(self) -> int:
         gc.collect()
-        return len(self._widgets) - len(NAMES)
+        return len(self._widgets)
 
 
 class Wrapper:
@@ -119,6 +122,18 @@ async def test_sources_own_exception_keeps_no_old_objects(pages_before: int) -> 
         fake.fail_lists(*[None] * pages_before, RuntimeError("the database is down"))
         await informer.relist()
         assert await census.uncached_after_update(informer, fake.cluster) == 0
+
+
+async def test_failed_list_is_released_during_the_outage() -> None:
+    """When a list fails after three pages, it should not keep their objects in memory until its next attempt."""
+    census, fake = Census(), source(*NAMES)
+    fake.fail_lists(None, None, None, RuntimeError("the database is down"))
+    wrapped = DegradedListerWatcher(fake, decode=census.decode)
+    async with SharedInformer(wrapped, options=InformerOptions(page_size=10)) as informer:
+        await asyncio.sleep(0.1)
+        assert (fake.count("list"), census.alive()) == (4, 0)
+        await informer.wait_for_sync()
+        assert census.alive() == len(NAMES)
 
 
 async def test_list_without_a_version_keeps_no_old_objects() -> None:
