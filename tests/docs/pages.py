@@ -52,9 +52,9 @@ def program(name: str, function: str) -> dict[str, Any]:
 
 
 def evict_with_pods() -> Any:
-    """Return `evict` from docs/throttle.md, with the last line that the page prescribes for `evict_promptly`."""
+    """Return `evict` from docs/throttle.md, with the last line that examples/evict_promptly.py prescribes."""
     (text,) = [text for text in blocks("throttle") if defined(text) == "evict"]
-    (last_line,) = re.findall(r"`(yield .*?)`", prose("throttle"))
+    (last_line,) = re.findall(r"`(yield .*?)`", (DOCS / "examples/evict_promptly.py").read_text())
     return _execute(text.rpartition("yield ")[0] + last_line, "throttle.md: evict")["evict"]
 
 

@@ -71,7 +71,7 @@ class Draining(Example):
             assert self.annotations("n0")["rack"] == "7"
 
 
-# ---------------------------------------------------------------------- throttle.md and the README
+# ---------------------------------------------------------------------- throttle.md, its examples and the README
 
 
 class Evicting(Draining):
@@ -97,7 +97,7 @@ class Evicting(Draining):
 
 
 class TestEvictAll(Evicting):
-    program = "throttle: evict_all"
+    program = "examples/evict_all.py"
     checks = POD_CHECKS
     typos = (POD_TYPO,)
 
@@ -167,7 +167,7 @@ class TestGuidePass(OnePass):
 
 
 class TestEvictPromptly(OnePass):
-    program = "throttle: evict_promptly"
+    program = "examples/evict_promptly.py"
 
     async def run(self):
         official = pytest.importorskip("kubernetes")

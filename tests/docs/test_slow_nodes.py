@@ -45,7 +45,7 @@ def manager(api):
 
 
 async def run_evict_all(_server, api):
-    names = load("throttle: evict_all")
+    names = load("examples/evict_all.py")
     use_virtual_clocks(names)
     await names["evict_all"](api, NAMES)
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
-import threading
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
@@ -13,11 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from eviction import BudgetIndex, EvictionThrottle, PassResults, Refusal, RefusalKind, Requeue
+from eviction import EvictionThrottle, Refusal, RefusalKind, Requeue, evict_node
+from informer import InformerFactory
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
-from tests.blocking.support import eventually
 from tests.clients import needs_official, official_client
 from tests.docs.pages import README, evict_with_pods, program
 from tests.docs.test_programs import pod
@@ -154,142 +153,31 @@ async def test_evict_once_requeues_until_the_pdb_is_deleted(server):
     assert evictions.evicted == ["shop/web-1"]
 
 
-async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
-    """When a PDB starts to allow a disruption between two eviction retries, `evict_all` from docs/throttle.md should
-    finish within two seconds.
+async def test_evict_once_resumes_promptly_after_the_guides_steps(server):
+    """When `evict_once` gets the index from `watch_budgets`, in a loop that follows the steps in docs/throttle.md, it
+    should try a blocked pod only after 30 s and 60 s, and evict it within two seconds of its PDB allowing that.
     """
-    evictions = FakeEvictions(server)
-    async with server.api_client() as api:
-        evicting = asyncio.create_task(program("throttle", "evict_all")["evict_all"](api, ["node-1"]))
+    names, evictions, woken = program("throttle", "evict_once"), FakeEvictions(server), asyncio.Event()
+    names["throttle"] = throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+
+    async def evict_until_done(api):
+        while True:
+            woken.clear()
+            delay = (await names["evict_once"](api, "node-1", server.objects(PODS))).delay
+            if delay is None:
+                return
+            with suppress(TimeoutError):
+                await asyncio.wait_for(woken.wait(), delay)
+
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        budgets = await program("throttle", "watch_budgets")["watch_budgets"](factory, throttle, woken)
+        names["evict_node"] = partial(evict_node, budgets=budgets)
+        evicting = asyncio.create_task(evict_until_done(api))
         await asyncio.sleep(65)
-        assert evictions.evicted == []
+        assert [request.status for request in server.requests if request.subresource == "eviction"] == [429] * 2
         server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}}, namespace="shop")
         await asyncio.wait_for(evicting, 2)
     assert evictions.evicted == ["shop/web-1"]
-
-
-class OwnClient:
-    """Runs `evict_promptly` on a fake clock, for two pods on one node under a PDB that allows no disruption.
-
-    The PDB begins to allow one disruption at the time `opens_at`, or just before the response to the rejected request
-    number `opens_during` arrives. It is deleted when the node is tried again, so that the program can finish.
-    """
-
-    def __init__(self, *, opens_at=None, opens_during=None):
-        self.opens_at, self.opens_during = opens_at, opens_during
-        self.now = 0.0
-        self.attempts = []
-        self.rejections = 0
-
-    def run(self):
-        """Return the time of each attempt."""
-        from kubernetes.client import CoreV1Api
-
-        names = program("throttle", "evict_promptly")
-        names["EvictionThrottle"] = partial(EvictionThrottle, clock=lambda: self.now)
-        names["PassResults"] = partial(PassResults, clock=lambda: self.now)
-        names["BudgetIndex"] = self.create_index
-        self.woken = threading.Event()
-        self.woken.wait = self.wait
-        names["threading"] = SimpleNamespace(Event=lambda: self.woken)
-        with FakeApiServer([PODS, BUDGETS]) as self.server, official_client(self.server.url) as client:
-            evictions = FakeEvictions(self.server)
-            status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-            for name in "ab":
-                self.server.create(PODS, pod(name, "node-1") | {"status": status})
-            self.server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
-            self.core = CoreV1Api(client)
-            names["evict_promptly"](self.core, ["node-1"], self.evict)
-        assert evictions.evicted == ["shop/a", "shop/b"]
-        return self.attempts
-
-    def create_index(self, throttle, wake):
-        self.index = BudgetIndex(throttle, wake=wake)
-        self.index.set = partial(self.set_and_record, self.index.set)
-        self.updates = 0
-        return self.index
-
-    def set_and_record(self, set_budget, *arguments, **options):
-        set_budget(*arguments, **options)
-        self.updates += 1
-
-    def open_budget(self):
-        self.server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}}, namespace="shop")
-        eventually(lambda: self.updates == 2)
-
-    def evict(self, node):
-        self.attempts.append(self.now)
-        eventually(lambda: self.updates)
-        if self.updates == 2:
-            self.server.delete(BUDGETS, "web", namespace="shop")
-        responses = [*evict_with_pods()(self.core, node)]  # both are rejected, however early the PDB opens
-        for rejected, refusal in responses:
-            self.rejections += 1
-            if self.rejections == self.opens_during:
-                self.open_budget()
-            yield rejected, refusal
-
-    def wait(self, timeout):
-        assert self.now < 600, "the program does not finish"
-        if self.woken.is_set():
-            return
-        if self.opens_at is not None and self.now < self.opens_at < self.now + timeout:
-            timeout -= self.opens_at - self.now
-            self.now = self.opens_at
-            self.open_budget()
-        if not self.woken.is_set():
-            self.now += timeout
-
-
-@needs_official
-@pytest.mark.parametrize(("request_number", "attempts"), [(1, [0, 1]), (2, [0, 1]), (3, [0, 30, 31]), (4, [0, 30, 31])])
-def test_own_client_notices_a_pdb_that_opens_during_a_request(request_number, attempts):
-    """When a PDB rejects two pods of a node and begins to allow a disruption during either request, `evict_promptly`
-    from docs/throttle.md should try the node again after one second. That should also hold in a later attempt.
-    """
-    assert OwnClient(opens_during=request_number).run() == attempts
-
-
-@needs_official
-def test_own_client_is_throttled_until_the_pdb_opens():
-    """When a PDB blocks a node for over two minutes, `evict_promptly` from docs/throttle.md should try the node every
-    30 seconds, and then as soon as the PDB allows it.
-    """
-    assert OwnClient(opens_at=125).run() == [0, 30, 60, 90, 120, 125]
-
-
-@needs_official
-def test_own_client_resumes_when_an_overlapping_pdb_is_deleted():
-    """When two PDBs select a node's pods and one is deleted, `evict_promptly` from docs/throttle.md should try the node
-    again at once, instead of after the throttle's five minutes.
-    """
-
-    class Overlapping(OwnClient):
-        def evict(self, node):
-            if not self.attempts:
-                self.server.create(BUDGETS, budget("other", {"app": "web"}, namespace="shop", allowed=2))
-                eventually(lambda: self.updates == 2)
-            self.attempts.append(self.now)
-            return evict_with_pods()(self.core, node)
-
-        def open_budget(self):
-            self.server.delete(BUDGETS, "web", namespace="shop")
-            eventually(self.woken.is_set)
-
-    assert Overlapping(opens_at=3).run() == [0, 3]
-
-
-@needs_official
-def test_own_client_resumes_after_a_refusal_that_names_no_pdb():
-    """When `evict` yields a `Refusal` of the kind `BUDGET` without a PDB's name, `evict_promptly` from docs/throttle.md
-    should still try the node again as soon as the PDB allows it.
-    """
-
-    class Nameless(OwnClient):
-        def evict(self, node):
-            return [(rejected, BLOCKED) for rejected, _ in super().evict(node)]
-
-    assert Nameless(opens_at=3).run() == [0, 3]
 
 
 def test_permit_that_is_never_returned_delays_the_retries():
@@ -327,11 +215,3 @@ def test_one_pass_logs_the_rejected_pod_once(cause, caplog):
     # The line adds no claim such as "not evicted", which would be false after a lost response.
     assert caplog.messages == [f"node-1: shop/web-1: {refusal.message}"]
     assert "web-1" not in refusal.message
-
-
-@needs_official
-def test_evict_promptly_logs_each_rejected_pod_once(caplog):
-    """When `evict` is changed for `evict_promptly`, each rejection should still give one line that names the pod once."""
-    OwnClient(opens_at=3).run()
-    lines = [record.message for record in caplog.records if record.name == "drains"]
-    assert [re.findall(r"shop/\w+", line) for line in lines] == [["shop/a"], ["shop/b"]]

@@ -76,7 +76,7 @@ class History:
 
 
 class Drain:
-    """Runs a pass over the nodes whenever the index wakes it or a node is due, as the programs of docs/throttle.md do."""
+    """Runs a pass over the nodes whenever the index wakes it or a node is due, as the manual's example loops do."""
 
     def __init__(self, server, api, interval):
         self.server, self.api = server, api

@@ -1,4 +1,4 @@
-"""The programs of docs/throttle.md, on a whole control plane."""
+"""The programs of docs/throttle.md and its two example loops, on a whole control plane."""
 
 import asyncio
 import threading
@@ -10,7 +10,7 @@ import pytest
 
 from eviction import EvictionThrottle
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
-from tests.docs.pages import README, evict_with_pods, program
+from tests.docs.pages import README, evict_with_pods, load, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import Pool, record
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures(
 
 
 async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster) -> None:
-    """When a PDB begins to allow a disruption, `evict_all` from docs/throttle.md should evict the blocked pod without
+    """When a PDB begins to allow a disruption, examples/evict_all.py should evict the blocked pod without
     waiting for the `EvictionThrottle` retry interval.
     """
     pool = Pool(core, await core.namespace())
@@ -30,7 +30,7 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
     account = await core.account(may_read(PODS), may_read(POD_DISRUPTION_BUDGETS), may_evict)
     api = await core.api_client(kubeconfig=account)
     sent = record(api)
-    names = program("throttle", "evict_all")
+    names = load("examples/evict_all.py")
     names["EvictionThrottle"] = partial(EvictionThrottle, interval=3600)  # only the index can end this delay in time
 
     async def was_rejected() -> bool:
@@ -45,7 +45,7 @@ async def test_loop_resumes_as_soon_as_the_pdb_allows_a_disruption(core: Cluster
 
 
 async def test_own_client_evicts_four_replicas_without_waiting_for_the_throttle(core: Cluster) -> None:
-    """When a PDB allows one of four replicas on two nodes to be unavailable, `evict_promptly` from docs/throttle.md
+    """When a PDB allows one of four replicas on two nodes to be unavailable, examples/evict_promptly.py
     should evict them all without waiting for the `EvictionThrottle` retry interval.
     """
     kubernetes = pytest.importorskip("kubernetes")
@@ -64,7 +64,7 @@ async def test_own_client_evicts_four_replicas_without_waiting_for_the_throttle(
             was_set = super().wait(min(timeout, GIVE_UP_SECONDS))
             assert was_set or timeout < GIVE_UP_SECONDS, "the index has not woken the program"
 
-    names = program("throttle", "evict_promptly")
+    names = load("examples/evict_promptly.py")
     names["EvictionThrottle"] = partial(EvictionThrottle, interval=3600)  # only the index can end this delay in time
     names["threading"] = SimpleNamespace(Event=Event)
     with kubernetes.config.new_client_from_config(str(account)) as client:

@@ -1,4 +1,4 @@
-"""`evict_all` from docs/throttle.md, when a blocked pod changes and its PDBs do not."""
+"""docs/examples/evict_all.py, when a blocked pod or its PDB changes."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -8,7 +8,7 @@ import pytest
 from informer.resources import PODS
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
-from tests.docs.pages import program
+from tests.docs.pages import load
 from tests.docs.test_programs import pod
 
 READY = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
@@ -31,13 +31,25 @@ def protect(server, name="web", allowed=0):
 @asynccontextmanager
 async def evicting(server):
     async with server.api_client() as api, asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(program("throttle", "evict_all")["evict_all"](api, ["node-1"]))
+        task = tasks.create_task(load("examples/evict_all.py")["evict_all"](api, ["node-1"]))
         yield task
         task.cancel()
 
 
 def attempts(server):
     return [request.name for request in server.requests if request.subresource == "eviction"]
+
+
+async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
+    """When a PDB starts to allow a disruption between two eviction retries, it should finish within two seconds."""
+    evictions = FakeEvictions(server)
+    protect(server)
+    async with evicting(server) as task:
+        await asyncio.sleep(65)
+        assert evictions.evicted == []
+        server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}}, namespace="shop")
+        await asyncio.wait_for(task, 2)
+    assert evictions.evicted == ["shop/a"]
 
 
 @pytest.mark.parametrize(
