@@ -3,14 +3,15 @@
 Cordon the nodes, and then call `await evict_all(api, nodes)`. It returns once every
 eviction has been accepted, and does not wait for the pods to terminate. It needs the
 RBAC permissions `list` and `watch` on pods and PodDisruptionBudgets (PDBs), and
-`create` on `pods/eviction`.
+`create` on `pods/eviction`. While a node has an unmanaged pod or an `emptyDir` volume,
+the loop evicts nothing there, logs why, and keeps retrying.
 
 A blocked node resumes within about a second of a change to its PDB. The `BudgetIndex`
 watches only PDBs, so `on_update` handles a pod that loses its PDB's protection, for
 example because it is relabelled or finishes.
 
-Each node starts at most a second after the previous one, even if that node is slow. A
-pass still ends only with its slowest node.
+Each node starts at most a second after the previous one, even if that node is slow. The
+next pass still waits for the slowest node, which can delay a blocked node's resumption.
 """
 
 import asyncio

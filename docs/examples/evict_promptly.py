@@ -1,8 +1,8 @@
 """A blocking loop that sends its own evictions, and resumes as soon as a PDB allows it.
 
-This loop replaces `one_pass` from docs/throttle.md, and omits the deadline. Copy that
-guide's `evict`, change its last line to `yield pod, refusal`, and adjust its return
-type. Cordon the nodes, and then call
+This loop replaces `one_pass` from docs/throttle.md, and omits the deadline. Copy the
+function `evict` from that guide. Change its last line to `yield pod, refusal`, and its
+return type to `Iterator[tuple[PodRef, Refusal]]`. Cordon the nodes, and then call
 `evict_promptly(core, nodes, partial(evict, core))`, where `core` is the official
 client's `CoreV1Api`. It returns once every eviction has been accepted.
 
@@ -11,7 +11,8 @@ PodDisruptionBudgets (PDBs), `list` on pods, and `create` on `pods/eviction`.
 
 Keep the order of the calls in `visit`, because otherwise the `BudgetIndex` can miss a
 PDB's change. This loop does not watch pods, so it notices a pod's change only when the
-node's delay ends.
+node's delay ends. If a woken node no longer needs the disruption, the next node also
+waits until its own delay ends.
 """
 
 import logging
