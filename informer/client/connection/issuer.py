@@ -22,6 +22,7 @@ from informer.client.connection import route
 from informer.client.connection.kubeconfig import Cluster, User
 from informer.client.connection.tls import Tls, read_pem
 from informer.client.connection.tokens import basic
+from informer.client.http import disconnects
 
 _log = logging.getLogger("informer.api")
 
@@ -153,7 +154,7 @@ class _Issuer:
 
 async def _read(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
-    while len(body) <= _MAX_ANSWER_BYTES and (chunk := await response.content.readany()):
+    while len(body) <= _MAX_ANSWER_BYTES and (chunk := await disconnects.read(response.content.readany())):
         body += chunk
     return bytes(body)
 

@@ -61,18 +61,22 @@ async def read(reading: Awaitable[T]) -> T:
     """Await a read of a body, with the errors of `closed_as_broken`."""
     try:
         return await reading
-    except RuntimeError:
+    except Exception:
         with closed_as_broken():
             raise
 
 
 @contextmanager
 def closed_as_broken() -> Iterator[None]:
-    """Report aiohttp's RuntimeError for a read from a just-closed connection as a broken connection."""
+    """Convert the errors of a read that aiohttp does not derive from `ClientError` into `ClientPayloadError`."""
+    from aiohttp.http import HttpProcessingError  # noqa: PLC0415 - keeps `import informer` fast
+
     try:
         yield
-    except RuntimeError as error:
+    except RuntimeError as error:  # The connection has just been closed.
         raise _broken() from error
+    except HttpProcessingError:  # The pure-Python parser has met a malformed chunk.
+        raise _broken() from None  # The cause quotes the body, which may be a Secret.
 
 
 def _broken() -> Exception:

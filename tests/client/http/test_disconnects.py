@@ -7,18 +7,23 @@ import gc
 import importlib
 import socket
 import struct
+import traceback
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
 from typing import Any
 
 import pytest
 from aiohttp.client_proto import ResponseHandler
+from aiohttp.http_parser import HttpResponseParserPy
 
+from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
 from informer.client.http import transport
 from informer.client.http.single_request import request
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
+from tests.kubeconfigs import failure, isolate, write
+from tests.oidc import Provider
 from tests.support import WIDGETS
 
 
@@ -26,6 +31,12 @@ from tests.support import WIDGETS
 def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "polled":  # as before aiohttp 3.12
         monkeypatch.setattr(ResponseHandler, "closed", None, raising=False)
+
+
+@pytest.fixture
+def _python_parser(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Parse responses as aiohttp does without its C extensions."""
+    monkeypatch.setattr("aiohttp.client_proto.HttpResponseParser", HttpResponseParserPy)
 
 
 @pytest.mark.usefixtures("_any_aiohttp")
@@ -71,6 +82,7 @@ async def watch(api: Any, busy: float = 0) -> None:
             pass
 
 
+FIRST_CHUNK = b"HTTP/1.1 %d X\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n"
 READERS: dict[str, Callable[[Any], Any]] = {
     "watch": watch,
     "busy watch": lambda api: watch(api, busy=2),
@@ -87,7 +99,7 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
     """When aiohttp drops a connection in the middle of a response, for example after a malformed chunk, the pending
     list, watch or write should raise ApiError within seconds.
     """
-    async with stalled(b"HTTP/1.1 %d X\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n" % status) as (api, writers):
+    async with stalled(FIRST_CHUNK % status) as (api, writers):
         reading = asyncio.create_task(READERS[reader](api))
         await asyncio.sleep(1)
         if end == "closed client":
@@ -96,6 +108,51 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
             writers[0].write(b"no size\r\n")
         with pytest.raises(ApiError, match="the connection broke" if status == 200 else "^500"):
             await asyncio.wait_for(reading, 3)
+
+
+@pytest.mark.usefixtures("_python_parser")
+@pytest.mark.parametrize("status", [200, 500])
+@pytest.mark.parametrize("reader", ["watch", "list", "write"])
+async def test_malformed_chunk_raises_api_error_without_c_extensions(reader: str, status: int) -> None:
+    """When aiohttp's pure-Python parser meets a malformed chunk, the pending list, watch or write should raise an
+    ApiError whose traceback does not quote the chunk.
+    """
+    async with stalled(FIRST_CHUNK % status) as (api, writers):
+        reading = asyncio.create_task(READERS[reader](api))
+        await asyncio.sleep(1)
+        writers[0].write(b"s3cret\r\n")
+        with pytest.raises(ApiError, match="the connection broke" if status == 200 else "^500") as caught:
+            await asyncio.wait_for(reading, 3)
+    assert "s3cret" not in "".join(traceback.format_exception(caught.value))
+
+
+@pytest.mark.usefixtures("_python_parser")
+async def test_malformed_chunk_is_a_transient_refusal_without_c_extensions() -> None:
+    """When aiohttp's pure-Python parser meets a malformed chunk in the response to an eviction, `evict_node` should
+    report a transient refusal instead of raising.
+    """
+    async with stalled(FIRST_CHUNK % 201) as (api, writers):
+        pod = PodRef(namespace="shop", name="web", uid="1")
+        evicting = asyncio.create_task(evict_node(api, "node", [pod], throttle=EvictionThrottle()))
+        for _ in ("API discovery", "eviction"):
+            await asyncio.sleep(1)
+            writers[-1].write(b"no size\r\n")
+        result = await asyncio.wait_for(evicting, 3)
+    assert result.blocked[pod].kind is RefusalKind.TRANSIENT
+
+
+@pytest.mark.usefixtures("_python_parser")
+async def test_issuers_malformed_chunk_is_a_config_error_without_c_extensions(monkeypatch, tmp_path) -> None:
+    """When aiohttp's pure-Python parser meets a malformed chunk from an OIDC issuer, `connect` should raise a
+    ConfigError that does not quote the chunk.
+    """
+    isolate(monkeypatch, tmp_path)
+    async with stalled(FIRST_CHUNK % 200) as (api, writers):
+        url = api.configuration.host
+        connecting = asyncio.create_task(failure(write(tmp_path / "config", url, me=Provider(url=url).user())))
+        await asyncio.sleep(1)
+        writers[0].write(b"s3cret\r\n")
+        assert "cannot reach the issuer" in str(await asyncio.wait_for(connecting, 3))
 
 
 async def test_reset_of_an_idle_connection_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
