@@ -12,6 +12,10 @@ from informer.health.metrics import served_registries
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
+# The format that `generate_latest` writes. Since prometheus-client 0.23, `CONTENT_TYPE_LATEST` names version 1.0.0, which
+# not every scraper accepts. Do not negotiate the format, because that would rename users' series that contain dots.
+_METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
 
 @asynccontextmanager
 async def serving(
@@ -23,11 +27,11 @@ async def serving(
         OSError: The address or the port cannot be bound.
     """
     from aiohttp import web  # noqa: PLC0415 - keeps `import informer.controller` fast
-    from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415
+    from prometheus_client import generate_latest  # noqa: PLC0415
 
     async def answer(request: web.Request) -> web.Response:
         if request.path == "/metrics":
-            return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
+            return web.Response(body=generate_latest(registry), headers={"Content-Type": _METRICS_CONTENT_TYPE})
         status, text = probes[request.path]()
         return web.Response(status=status, text=text)
 

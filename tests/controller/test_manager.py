@@ -265,6 +265,19 @@ async def test_endpoints_report_the_state_of_informers_and_controllers(
             done.set()  # or the manager, which waits for the run, ends the process
 
 
+@pytest.mark.parametrize(
+    "accept", ["text/plain;version=0.0.4", "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8", "*/*"]
+)
+async def test_metrics_are_always_in_the_classic_text_format(server, unused_tcp_port, accept):
+    """When a scraper requests /metrics, it should get version 0.0.4 of the text format, whatever it accepts."""
+    url = f"http://127.0.0.1:{unused_tcp_port}/metrics"
+    async with operating(server, nothing, manager={"port": unused_tcp_port}):
+        await asyncio.sleep(1)
+        async with aiohttp.request("GET", url, headers={"Accept": accept}) as response:
+            assert response.headers["Content-Type"] == "text/plain; version=0.0.4; charset=utf-8"
+            assert 'informer_workers_active{controller="websites"} 0.0' in await response.text()
+
+
 async def test_repeated_event_increments_its_count(server: FakeApiServer) -> None:
     """When a reconcile records the same Kubernetes Event 40 times, the controller should create a single Event and
     increase its `count`. The count should stop at 25, because Events are rate limited.
