@@ -97,3 +97,23 @@ async def test_unrelated_changes_cause_no_extra_evictions(server):
             for name in "ab":
                 server.patch(PODS, name, {"metadata": {"labels": {"tick": str(tick)}}}, namespace="shop")
     assert sorted(attempts(server)) == ["a"] * 10 + ["b"]
+
+
+async def test_lagging_cache_causes_no_second_eviction(server):
+    """When a StatefulSet has replaced an evicted pod that is still in the cache, the program should not evict that name
+    again, because the request would use up the disruption that the next pod needs.
+    """
+    evictions = FakeEvictions(server)
+    protect(server, allowed=1)
+    for name in "bc":
+        server.create(PODS, pod(name, "node-1", "StatefulSet") | READY)
+    server.faults.add(match("watch", PODS), faults.DropEvents(), times=None)
+    async with evicting(server) as task:
+        for name in "ab":
+            await asyncio.sleep(5)
+            assert evictions.evicted[-1] == f"shop/{name}"
+            server.create(PODS, pod(name, "node-2", "StatefulSet") | READY)
+            server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1, "disruptedPods": None}}, namespace="shop")
+        await asyncio.wait([task], timeout=2)
+        assert attempts(server) == ["a", "b", "c"]
+        assert task.done()
