@@ -52,10 +52,14 @@ def program(name: str, function: str) -> dict[str, Any]:
 
 
 def evict_with_pods() -> Any:
-    """Return `evict` from docs/throttle.md, with the last line that examples/evict_promptly.py prescribes."""
+    """Return `evict` from docs/throttle.md, with the changes that examples/evict_promptly.py prescribes."""
     (text,) = [text for text in blocks("throttle") if defined(text) == "evict"]
-    (last_line,) = re.findall(r"`(yield .*?)`", (DOCS / "examples/evict_promptly.py").read_text())
-    return _execute(text.rpartition("yield ")[0] + last_line, "throttle.md: evict")["evict"]
+    example = (DOCS / "examples/evict_promptly.py").read_text()
+    imports = re.findall(r"`(from .*?)`", example)
+    (return_type,) = re.findall(r"`(Iterator.*?)`", example)
+    (last_line,) = re.findall(r"`(yield .*?)`", example)
+    text = text.replace("Iterator[Refusal]", return_type).rpartition("yield ")[0] + last_line
+    return _execute("\n".join([*imports, text]), "throttle.md: evict")["evict"]
 
 
 def load(title: str) -> dict[str, Any]:
