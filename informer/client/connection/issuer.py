@@ -154,8 +154,9 @@ class _Issuer:
 
 async def _read(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
-    while len(body) <= _MAX_ANSWER_BYTES and (chunk := await disconnects.read(response.content.readany())):
-        body += chunk
+    with disconnects.reported(response):
+        while len(body) <= _MAX_ANSWER_BYTES and (chunk := await disconnects.read(response.content.readany())):
+            body += chunk
     return bytes(body)
 
 

@@ -20,6 +20,7 @@ from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
 from informer.client.http import transport
 from informer.client.http.single_request import request
+from informer.resources import SECRETS
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
 from tests.kubeconfigs import failure, isolate, write
@@ -33,10 +34,10 @@ def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(ResponseHandler, "closed", None, raising=False)
 
 
-@pytest.fixture
-def _python_parser(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Parse responses as aiohttp does without its C extensions."""
-    monkeypatch.setattr("aiohttp.client_proto.HttpResponseParser", HttpResponseParserPy)
+@pytest.fixture(params=["default parser", "Python parser"])
+def _any_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "Python parser":  # as without aiohttp's C extensions
+        monkeypatch.setattr("aiohttp.client_proto.HttpResponseParser", HttpResponseParserPy)
 
 
 @pytest.mark.usefixtures("_any_aiohttp")
@@ -110,40 +111,56 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
             await asyncio.wait_for(reading, 3)
 
 
-@pytest.mark.usefixtures("_python_parser")
+@pytest.mark.usefixtures("_any_parser")
 @pytest.mark.parametrize("status", [200, 500])
 @pytest.mark.parametrize("reader", ["watch", "list", "write"])
-async def test_malformed_chunk_raises_api_error_without_c_extensions(reader: str, status: int) -> None:
-    """When aiohttp's pure-Python parser meets a malformed chunk, the pending list, watch or write should raise an
+@pytest.mark.parametrize("valid_chunk", [b"", b"1\r\n \r\n"], ids=["alone", "after a valid chunk"])
+async def test_malformed_chunk_raises_api_error_with_any_parser(reader: str, status: int, valid_chunk: bytes) -> None:
+    """When either of aiohttp's parsers meets a malformed chunk, the pending list, watch or write should raise an
     ApiError whose traceback does not quote the chunk.
     """
     async with stalled(FIRST_CHUNK % status) as (api, writers):
         reading = asyncio.create_task(READERS[reader](api))
         await asyncio.sleep(1)
-        writers[0].write(b"s3cret\r\n")
+        writers[0].write(valid_chunk + b"s3cret\r\n")
         with pytest.raises(ApiError, match="the connection broke" if status == 200 else "^500") as caught:
             await asyncio.wait_for(reading, 3)
     assert "s3cret" not in "".join(traceback.format_exception(caught.value))
 
 
-@pytest.mark.usefixtures("_python_parser")
-async def test_malformed_chunk_is_a_transient_refusal_without_c_extensions() -> None:
-    """When aiohttp's pure-Python parser meets a malformed chunk in the response to an eviction, `evict_node` should
+@pytest.mark.usefixtures("_any_parser")
+@pytest.mark.parametrize("reader", ["list", "write"])
+@pytest.mark.parametrize("chunk", [b"s3cret\r\n", b"1\r\ns3cret\r\n"], ids=["no size", "wrong size"])
+async def test_malformed_chunk_of_a_secret_is_not_quoted(reader: str, chunk: bytes) -> None:
+    """When a malformed chunk of a sensitive resource arrives together with the headers, the ApiError should not quote it."""
+    async with stalled(FIRST_CHUNK % 200 + chunk) as (api, _):
+        if reader == "list":
+            reading = ApiListerWatcher(api, SECRETS).list(ListOptions())
+        else:
+            reading = request(api, "POST", "/", body={}, timeout=30, sensitive=True)
+        with pytest.raises(ApiError) as caught:
+            await reading
+    assert "s3cret" not in "".join(traceback.format_exception(caught.value))
+
+
+@pytest.mark.usefixtures("_any_parser")
+async def test_malformed_chunk_is_a_transient_refusal_with_any_parser() -> None:
+    """When either of aiohttp's parsers meets a malformed chunk in the response to an eviction, `evict_node` should
     report a transient refusal instead of raising.
     """
     async with stalled(FIRST_CHUNK % 201) as (api, writers):
         pod = PodRef(namespace="shop", name="web", uid="1")
         evicting = asyncio.create_task(evict_node(api, "node", [pod], throttle=EvictionThrottle()))
         for _ in ("API discovery", "eviction"):
-            await asyncio.sleep(1)
+            await asyncio.sleep(3)
             writers[-1].write(b"no size\r\n")
         result = await asyncio.wait_for(evicting, 3)
     assert result.blocked[pod].kind is RefusalKind.TRANSIENT
 
 
-@pytest.mark.usefixtures("_python_parser")
-async def test_issuers_malformed_chunk_is_a_config_error_without_c_extensions(monkeypatch, tmp_path) -> None:
-    """When aiohttp's pure-Python parser meets a malformed chunk from an OIDC issuer, `connect` should raise a
+@pytest.mark.usefixtures("_any_parser")
+async def test_issuers_malformed_chunk_is_a_config_error_with_any_parser(monkeypatch, tmp_path) -> None:
+    """When either of aiohttp's parsers meets a malformed chunk from an OIDC issuer, `connect` should raise a
     ConfigError that does not quote the chunk.
     """
     isolate(monkeypatch, tmp_path)
