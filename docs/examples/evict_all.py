@@ -39,7 +39,7 @@ async def evict_all(api: CallsApi, nodes: list[str]) -> None:
     woken = asyncio.Event()
     budgets = BudgetIndex(throttle, wake=lambda _node: woken.set())
     to_release: set[str] = set()
-    evicted_uids: set[str] = set()
+    removed_uids: set[str] = set()
 
     def protection(pod: KubeObject) -> object:
         return budgets.budget_of(PodRef.of(pod)), budgets.verdict(pod)
@@ -64,15 +64,16 @@ async def evict_all(api: CallsApi, nodes: list[str]) -> None:
                 invalid = [entry.to_dict() for entry in pods.lister.withheld()]
                 here = [p for p in invalid if p["spec"].get("nodeName") == node]
                 selected = pods_to_evict([*by_node[node], *here])
-                # A lagging cache can still have an evicted pod. Evicting it again would
+                # A lagging cache can still have a removed pod. Evicting it again would
                 # make the PDB count its StatefulSet's replacement as disrupted.
-                remaining = [pod for pod in selected if pod.uid not in evicted_uids]
+                remaining = [pod for pod in selected if pod.uid not in removed_uids]
                 result = await evict_node(
                     api, node, remaining, throttle=throttle, budgets=budgets
                 )
                 for attempt in result.results:
+                    if attempt.outcome in {Outcome.EVICTED, Outcome.GONE}:
+                        removed_uids.add(attempt.pod.uid)
                     if attempt.outcome is Outcome.EVICTED:
-                        evicted_uids.add(attempt.pod.uid)
                         log.info("%s: evicted %s", node, attempt.pod.key)
                 if result.message:
                     log.warning("%s", result.message)

@@ -117,3 +117,21 @@ async def test_lagging_cache_causes_no_second_eviction(server):
         await asyncio.wait([task], timeout=2)
         assert attempts(server) == ["a", "b", "c"]
         assert task.done()
+
+
+async def test_pod_that_another_client_has_replaced_is_tried_once(server):
+    """When a pod in a lagging cache turns out to have been replaced, the program should not try that pod again while it
+    retries a blocked neighbour.
+    """
+    evictions = FakeEvictions(server)
+    evictions.deny("not now", code=429)
+    server.create(PODS, pod("b", "node-1", "StatefulSet") | READY)
+    server.faults.add(match("watch", PODS), faults.DropEvents(), times=None)
+    async with evicting(server):
+        await asyncio.sleep(5)
+        server.delete(PODS, "b", namespace="shop")
+        server.create(PODS, pod("b", "node-2", "StatefulSet") | READY)
+        evictions.allow()
+        evictions.deny("not now", code=429, when=lambda pod: pod["metadata"]["name"] == "a")
+        await asyncio.sleep(100)
+    assert [request.status for request in server.requests if request.name == "b"] == [429, 409]
