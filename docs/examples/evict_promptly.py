@@ -2,7 +2,7 @@
 
 This loop replaces `one_pass` from docs/throttle.md, and omits the deadline. Copy the
 function `evict` and its imports from that guide, and add `from eviction import PodRef`.
-Change its last line to `yield pod, refusal`, and its return type to
+Change the function's last line to `yield pod, refusal`, and its return type to
 `Iterator[tuple[PodRef, Refusal]]`. Cordon the nodes, and then call
 `evict_promptly(core, nodes, partial(evict, core))`, where `core` is the official
 client's `CoreV1Api`. It returns once every eviction has been accepted.

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
 # The format that `generate_latest` writes. Since prometheus-client 0.23, `CONTENT_TYPE_LATEST` names version 1.0.0, which
-# not every scraper accepts. Do not negotiate the format, because that would rename users' series that contain dots.
+# not every scraper accepts. Do not negotiate the format, because a user's series `a.b`, now `a_b`, could change its name.
 _METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
