@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 from aiohttp.client_proto import ResponseHandler
-from aiohttp.http_parser import HttpResponseParserPy
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
@@ -26,18 +25,6 @@ from tests.clients import CLIENTS, open_client
 from tests.kubeconfigs import failure, isolate, write
 from tests.oidc import Provider
 from tests.support import WIDGETS
-
-
-@pytest.fixture(params=["told", "polled"])
-def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param == "polled":  # as before aiohttp 3.12
-        monkeypatch.setattr(ResponseHandler, "closed", None, raising=False)
-
-
-@pytest.fixture(params=["default parser", "Python parser"])
-def _any_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param == "Python parser":  # as without aiohttp's C extensions
-        monkeypatch.setattr("aiohttp.client_proto.HttpResponseParser", HttpResponseParserPy)
 
 
 @pytest.mark.usefixtures("_any_aiohttp")
@@ -108,6 +95,17 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
         else:
             writers[0].write(b"no size\r\n")
         with pytest.raises(ApiError, match="the connection broke" if status == 200 else "^500"):
+            await asyncio.wait_for(reading, 3)
+
+
+@pytest.mark.usefixtures("_any_aiohttp")
+async def test_closed_client_fails_the_read_of_a_body_with_a_length() -> None:
+    """When the client is closed before a body has reached its Content-Length, the list should fail within seconds."""
+    async with stalled(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{") as (api, _):
+        reading = asyncio.create_task(READERS["list"](api))
+        await asyncio.sleep(1)
+        await api.close()
+        with pytest.raises(ApiError, match="the connection broke"):
             await asyncio.wait_for(reading, 3)
 
 
