@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+import textwrap
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -60,6 +61,23 @@ def evict_with_pods() -> Any:
     (last_line,) = re.findall(r"`(yield .*?)`", example)
     text = text.replace("Iterator[Refusal]", return_type).rpartition("yield ")[0] + last_line
     return _execute("\n".join([*imports, text]), "throttle.md: evict")["evict"]
+
+
+def one_pass_with_timeouts() -> str:
+    """Return the code of `one_pass` from docs/throttle.md, with the loop that the guide gives for timeouts from objects."""
+    (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
+    (fragment,) = [text for text in blocks("throttle") if is_fragment(text)]
+    loop = re.search(r"    for node, .*\n(?: {8}.*\n)+? {8}with .*\n(?P<work>(?: {12}.*\n)+)", text)
+    nested = fragment.replace(" " * 12 + "...  # as in one_pass\n", loop["work"])
+    text = text.replace(loop[0], textwrap.indent(nested, "    "))
+    return "from informer import Duration\n" + text.replace(
+        ") -> PassResults", "timeouts: dict[str, str]) -> PassResults"
+    )
+
+
+def is_fragment(text: str) -> bool:
+    """Return whether a block is the loop that `one_pass_with_timeouts` completes, which cannot run on its own."""
+    return "...  # as in one_pass" in text
 
 
 def load(title: str) -> dict[str, Any]:

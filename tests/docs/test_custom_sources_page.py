@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
-from informer import ApiListerWatcher, DegradedListerWatcher, ListOptions, NotFollowedError, SharedInformer
+from informer import (
+    ApiListerWatcher,
+    DegradedListerWatcher,
+    Item,
+    KubeObject,
+    ListOptions,
+    NotFollowedError,
+    SharedInformer,
+)
 from informer.resources import PODS
 from informer.testing import FakeApiServer
-from tests.docs.pages import program
+from tests.docs.pages import page, program
 
 PAGE = "custom-sources"
 
@@ -136,3 +145,15 @@ async def test_wrapper_forwards_items_events_and_the_namespace() -> None:
             with pytest.raises(NotFollowedError):
                 pods.lister.list(namespace="y", require_complete=True)
         assert [item.key for item in (await source.list(ListOptions())).items] == ["x/listed", "x/watched"]
+
+
+async def test_item_that_is_built_by_hand_matches_the_librarys() -> None:
+    """When an `Item` is built from JSON bytes as the guide says, it should match the one that `ApiListerWatcher` lists."""
+    async with FakeApiServer([PODS]) as server, server.api_client() as api:
+        server.create(PODS, {"metadata": {"name": "web", "namespace": "shop", "labels": {"app": "web"}}})
+        (listed,) = (await ApiListerWatcher(api, PODS).list(ListOptions())).items
+    parse, build = re.findall(r"`(obj = .*?|Item\(.*?)`", page(PAGE))
+    names = {"Item": Item, "KubeObject": KubeObject, "raw": listed.object.raw}
+    exec(f"{parse}; item = {build}", names)
+    fields = ("key", "uid", "resource_version", "labels", "object")
+    assert [getattr(names["item"], name) for name in fields] == [getattr(listed, name) for name in fields]

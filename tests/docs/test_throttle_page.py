@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
-import textwrap
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -20,7 +18,7 @@ from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.clients import needs_official, official_client
-from tests.docs.pages import README, blocks, defined, evict_with_pods, program
+from tests.docs.pages import README, evict_with_pods, one_pass_with_timeouts, program
 from tests.docs.test_programs import pod
 
 BLOCKED = Refusal(RefusalKind.BUDGET, "no disruption is allowed")
@@ -74,36 +72,33 @@ def test_example_eviction_loop_requeues_for_the_nearest_deadline():
     assert results.requeue.delay <= 10
 
 
-def one_pass_with_timeouts(timeouts):
-    """Return the guide's `one_pass` with a timeout for each node, wrapped in the outer `collect` that its comment gives."""
-    (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
-    (outer,) = re.findall(r"`(with results\.collect.*?)`", text)
-    (body,) = re.findall(r"drains\.items\(\):\n((?: {8}.*\n)+)", text)
-    wrapped = f"        {outer}\n" + textwrap.indent(body.replace("600", "timeouts[node]"), "    ")
-    names = {"timeouts": timeouts}
-    exec(text.replace(body, wrapped), names)
+@pytest.fixture
+def nested_pass():
+    """The guide's `one_pass`, with the two `collect` blocks of the section "The deadline"."""
+    names = {}
+    exec(one_pass_with_timeouts(), names)
     return names["one_pass"]
 
 
-@pytest.mark.parametrize("invalid", [-1, float("nan"), "10m"])
-def test_outer_collect_confines_an_invalid_timeout_to_its_node(invalid):
-    """When one node's timeout is invalid, `one_pass` with an outer `collect` should report that error, skip a node that
-    has timed out, and still try the next node.
+@pytest.mark.parametrize("invalid", ["-1s", "1d", "10", "", None, 600])
+def test_outer_collect_confines_an_invalid_timeout_to_its_node(nested_pass, invalid, caplog):
+    """When one node's timeout is invalid, `one_pass` with an outer `collect` should report that error, log and skip a
+    node that has timed out, and still try the next node.
     """
-    timeouts = {"invalid": invalid, "expired": 10, "blocked": 600}
+    timeouts = {"invalid": invalid, "expired": "10s", "blocked": "10m"}
     evict = Mock(return_value=[BLOCKED])
-    results = one_pass_with_timeouts(timeouts)(dict.fromkeys(timeouts, started(20)), evict, EvictionThrottle())
+    results = nested_pass(dict.fromkeys(timeouts, started(20)), evict, EvictionThrottle(), timeouts)
     assert [*results.errors] == ["invalid"]
     evict.assert_called_once_with("blocked")
+    assert "expired: the drain has timed out" in caplog.messages
 
 
-def test_inner_collect_keeps_the_deadline_if_the_work_raises():
+def test_inner_collect_keeps_the_deadline_if_the_work_raises(nested_pass):
     """When `evict` raises 10 s before a node's timeout, `one_pass` with an outer `collect` should requeue for that
     deadline instead of after 30 s, and report the exception once.
     """
     error = ValueError("a pod has no controller")
-    one_pass = one_pass_with_timeouts({"node": 600})
-    results = one_pass({"node": started(590)}, Mock(side_effect=error), EvictionThrottle())
+    results = nested_pass({"node": started(590)}, Mock(side_effect=error), EvictionThrottle(), {"node": "10m"})
     assert results.errors == {"node": error}
     assert results.requeue.delay <= 10
 
