@@ -68,7 +68,7 @@ def one_pass_with_timeouts() -> str:
     (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
     (fragment,) = [text for text in blocks("throttle") if is_fragment(text)]
     loop = re.search(r"    for node, .*\n(?: {8}.*\n)+? {8}with .*\n(?P<work>(?: {12}.*\n)+)", text)
-    nested = fragment.replace(" " * 12 + "...  # as in one_pass\n", loop["work"])
+    nested = fragment.replace(" " * 12 + "...  # same body as in one_pass\n", loop["work"])
     text = text.replace(loop[0], textwrap.indent(nested, "    "))
     return "from informer import Duration\n" + text.replace(
         ") -> PassResults", "timeouts: dict[str, str]) -> PassResults"
@@ -77,7 +77,7 @@ def one_pass_with_timeouts() -> str:
 
 def is_fragment(text: str) -> bool:
     """Return whether a block is the loop that `one_pass_with_timeouts` completes, which cannot run on its own."""
-    return "...  # as in one_pass" in text
+    return "...  # same body as in one_pass" in text
 
 
 def load(title: str) -> dict[str, Any]:
