@@ -63,14 +63,17 @@ def evict_with_pods() -> Any:
     return _execute("\n".join([*imports, text]), "throttle.md: evict")["evict"]
 
 
-def one_pass_with_timeouts() -> str:
-    """Return the code of `one_pass` from docs/throttle.md, with the loop that the guide gives for timeouts from objects."""
+def one_pass_with_timeouts(fragment: str) -> str:
+    """Return the code of `one_pass` from docs/throttle.md, with `fragment` as its loop and an argument `timeouts`."""
     (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
-    (fragment,) = [text for text in blocks("throttle") if is_fragment(text)]
     loop = re.search(r"    for node, .*\n(?: {8}.*\n)+? {8}with .*\n(?P<work>(?: {12}.*\n)+)", text)
-    nested = fragment.replace(" " * 12 + "...  # same body as in one_pass\n", loop["work"])
-    text = text.replace(loop[0], textwrap.indent(nested, "    "))
-    return "from informer import Duration\n" + text.replace(
+    completed = re.sub(
+        r"( +)\.\.\.  # same body as in one_pass\n",
+        lambda gap: textwrap.indent(textwrap.dedent(loop["work"]), gap[1]),
+        fragment,
+    )
+    text = text.replace(loop[0], textwrap.indent(completed, "    "))
+    return "from eviction import Requeue\nfrom informer import Duration\n" + text.replace(
         ") -> PassResults", "timeouts: dict[str, str]) -> PassResults"
     )
 

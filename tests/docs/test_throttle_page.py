@@ -18,7 +18,7 @@ from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.clients import needs_official, official_client
-from tests.docs.pages import README, evict_with_pods, one_pass_with_timeouts, program
+from tests.docs.pages import README, blocks, evict_with_pods, is_fragment, one_pass_with_timeouts, program
 from tests.docs.test_programs import pod
 
 BLOCKED = Refusal(RefusalKind.BUDGET, "no disruption is allowed")
@@ -72,35 +72,86 @@ def test_example_eviction_loop_requeues_for_the_nearest_deadline():
     assert results.requeue.delay <= 10
 
 
-@pytest.fixture
-def nested_pass():
-    """The guide's `one_pass`, with the two `collect` blocks of the section "The deadline"."""
+def pass_with(loop):
+    """Return the guide's `one_pass`, with a loop that reads `timeouts`."""
     names = {}
-    exec(one_pass_with_timeouts(), names)
+    exec(one_pass_with_timeouts(loop), names)
     return names["one_pass"]
 
 
-@pytest.mark.parametrize("invalid", ["-1s", "1d", "10", "", None, 600])
-def test_outer_collect_confines_an_invalid_timeout_to_its_node(nested_pass, invalid, caplog):
-    """When one node's timeout is invalid, `one_pass` with an outer `collect` should report that error, log and skip a
-    node that has timed out, and still try the next node.
+@pytest.fixture
+def timed_pass():
+    """The guide's `one_pass`, with the loop of the section "The deadline"."""
+    (loop,) = filter(is_fragment, blocks("throttle"))
+    return pass_with(loop)
+
+
+@pytest.mark.parametrize(
+    "invalid", [{}, *({"invalid": value} for value in ("-1s", "1d", "10", "", None, 600))], ids=str
+)
+def test_invalid_timeout_affects_only_its_node(timed_pass, invalid, caplog):
+    """When one node's timeout is invalid or missing, the guide's loop should report that error, log and skip a node
+    that has timed out, and still try the next node.
     """
-    timeouts = {"invalid": invalid, "expired": "10s", "blocked": "10m"}
+    drains = dict.fromkeys(["invalid", "expired", "blocked"], started(20))
     evict = Mock(return_value=[BLOCKED])
-    results = nested_pass(dict.fromkeys(timeouts, started(20)), evict, EvictionThrottle(), timeouts)
+    results = timed_pass(drains, evict, EvictionThrottle(), invalid | {"expired": "10s", "blocked": "10m"})
     assert [*results.errors] == ["invalid"]
     evict.assert_called_once_with("blocked")
     assert "expired: the drain has timed out" in caplog.messages
 
 
-def test_inner_collect_keeps_the_deadline_if_the_work_raises(nested_pass):
-    """When `evict` raises 10 s before a node's timeout, `one_pass` with an outer `collect` should requeue for that
-    deadline instead of after 30 s, and report the exception once.
+@pytest.mark.parametrize("timeout", ["0s", "48h"])
+@pytest.mark.parametrize(("refusals", "delay"), [([], 60), ([BLOCKED], 30)], ids=["accepted", "blocked"])
+def test_node_is_requeued_with_or_without_a_timeout(timed_pass, timeout, refusals, delay):
+    """When a drain began a day ago and its timeout is "0s" or far away, the guide's loop should send the evictions. It
+    should requeue the node after a minute if they are accepted, and for the throttle's next attempt otherwise.
     """
-    error = ValueError("a pod has no controller")
-    results = nested_pass({"node": started(590)}, Mock(side_effect=error), EvictionThrottle(), {"node": "10m"})
-    assert results.errors == {"node": error}
-    assert results.requeue.delay <= 10
+    evict = Mock(return_value=refusals)
+    results = timed_pass({"node": started(86400)}, evict, EvictionThrottle(), {"node": timeout})
+    evict.assert_called_once_with("node")
+    assert not results.errors
+    assert results.requeue.delay == pytest.approx(delay, abs=5)
+
+
+@pytest.mark.parametrize("outcome", [[], [BLOCKED], ValueError("no controller")], ids=["accepted", "blocked", "raises"])
+def test_node_is_requeued_for_its_deadline_whatever_the_work_does(timed_pass, outcome):
+    """When `evict` succeeds, is blocked or raises 10 s before a node's timeout, the guide's loop should requeue for that
+    deadline.
+    """
+    results = timed_pass({"node": started(590)}, Mock(side_effect=[outcome]), EvictionThrottle(), {"node": "10m"})
+    assert results.errors == ({"node": outcome} if isinstance(outcome, Exception) else {})
+    assert 0 < results.requeue.delay <= 10
+
+
+def test_node_that_has_timed_out_is_not_requeued(timed_pass):
+    """When the only node has timed out, the guide's loop should request no requeue, which would cause a hot loop."""
+    assert timed_pass({"node": started(601)}, Mock(), EvictionThrottle(), {"node": "10m"}).requeue == Requeue.DONE
+
+
+# Users have copied this form from the manual of 0.10.15.
+NESTED_LOOP = """\
+for node, started_at in drains.items():
+    with results.collect(node):
+        deadline = Deadline.since(started_at, Duration.parse(timeouts[node]))
+        if deadline.expired:
+            log.warning("%s: the drain has timed out", node)
+            continue
+        with results.collect(node, deadline=deadline) as report:
+            ...  # same body as in one_pass
+"""
+
+
+def test_nested_collect_blocks_confine_errors_and_keep_the_deadline():
+    """When a loop nests two `collect` blocks, an invalid timeout should affect only its node. If `evict` raises 10 s
+    before another node's timeout, the loop should requeue for that deadline, and report the exception once.
+    """
+    error, timeouts = ValueError("a pod has no controller"), {"invalid": "1d", "expired": "10s", "node": "10m"}
+    drains = dict.fromkeys(timeouts, started(590))
+    results = pass_with(NESTED_LOOP)(drains, Mock(side_effect=error), EvictionThrottle(), timeouts)
+    assert [*results.errors] == ["invalid", "node"]
+    assert results.errors["node"] is error
+    assert 0 < results.requeue.delay <= 10
 
 
 def test_example_requeues_after_a_minute_if_evictions_are_accepted():
