@@ -72,6 +72,28 @@ def test_example_eviction_loop_requeues_for_the_nearest_deadline():
     assert results.requeue.delay <= 10
 
 
+def test_one_pass_logs_the_type_of_an_error(caplog):
+    """When `evict` raises an exception that has no text, `one_pass` should still name its type."""
+    program("throttle", "one_pass")["one_pass"](
+        {"node-1": started(0)}, Mock(side_effect=TimeoutError), EvictionThrottle()
+    )
+    assert caplog.messages == ["node-1: TimeoutError: "]
+
+
+@needs_official
+def test_one_pass_logs_the_text_of_the_official_clients_error(caplog):
+    """When listing the pods is forbidden, `one_pass` should log the server's message, which `repr` would omit."""
+    from kubernetes.client import CoreV1Api
+
+    with FakeApiServer([PODS]) as server, official_client(server.url) as client:
+        server.faults.add(lambda _request: True, faults.status_answer(403, "Forbidden", "cannot list pods"))
+        evict = partial(program("throttle", "evict")["evict"], CoreV1Api(client))
+        results = program("throttle", "one_pass")["one_pass"]({"node-1": started(0)}, evict, EvictionThrottle())
+    (line,) = caplog.messages
+    assert line.startswith(f"node-1: {type(results.errors['node-1']).__name__}: (403)")
+    assert "cannot list pods" in line
+
+
 def pass_with(loop):
     """Return the guide's `one_pass`, with a loop that reads `timeouts`."""
     names = {}

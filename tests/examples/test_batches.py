@@ -244,7 +244,7 @@ async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
         async with running(operator):
             await asyncio.sleep(10)
             assert evicted_nodes(server) == {*BATCH} - {"n0"}
-            assert "n0: 403" in caplog.text
+            assert "n0: ApiError: 403" in caplog.text
             server.faults.clear()
             await asyncio.sleep(10)
     assert state_of(server, "n0") == "drained"

@@ -135,3 +135,13 @@ async def test_pod_that_another_client_has_replaced_is_tried_once(server):
         evictions.deny("not now", code=429, when=lambda pod: pod["metadata"]["name"] == "a")
         await asyncio.sleep(100)
     assert [request.status for request in server.requests if request.name == "b"] == [429, 409]
+
+
+async def test_evict_all_logs_the_type_of_an_error(server, caplog):
+    """When a node has a pod without a controller, it should log the error with its type."""
+    server.patch(PODS, "a", {"metadata": {"ownerReferences": None}}, namespace="shop")
+    async with evicting(server):
+        await asyncio.sleep(5)
+    (line,) = caplog.messages
+    assert line.startswith("node-1: ValueError: ")
+    assert "shop/a" in line

@@ -149,3 +149,17 @@ def test_evict_promptly_logs_each_rejected_pod_once(caplog):
     OwnClient(opens_at=3).run()
     lines = [record.message for record in caplog.records if record.name == "drains"]
     assert [re.findall(r"shop/\w+", line) for line in lines] == [["shop/a"], ["shop/b"]]
+
+
+@needs_official
+def test_evict_promptly_logs_the_type_of_an_error(caplog):
+    """When `evict` raises an exception that has no text, `evict_promptly` should name its type, and try again."""
+
+    class TimingOut(OwnClient):
+        def evict(self, node):
+            if self.now == 0:
+                raise TimeoutError
+            return super().evict(node)
+
+    assert TimingOut(opens_at=33).run() == [30, 33]
+    assert "node-1: TimeoutError: " in caplog.messages

@@ -80,7 +80,7 @@ async def test_negative_timeout_affects_only_its_own_node(caplog: pytest.LogCapt
         async with running(example("teardown").run(api, "default", set(), now)):
             await asyncio.sleep(5)
     assert evictions.evicted == ["default/valid"]
-    assert "negative: the timeout of Deadline.since" in caplog.text
+    assert "negative: ValueError: the timeout of Deadline.since" in caplog.text
 
 
 async def test_all_nodes_are_cordoned_first_whatever_a_pool_is_called() -> None:
