@@ -135,7 +135,12 @@ class PassResults:
 
     @property
     def errors(self) -> Mapping[Hashable, Exception]:
-        """The exception of each part that failed, by source. A part that failed several times has an `ExceptionGroup`."""
+        """The exception of each part that failed, by source. A part that failed several times has an `ExceptionGroup`.
+
+        The sources are in the order of their first failures, which can differ between passes if parts run
+        concurrently. Sort them before you write them into a status, because each change of that status can trigger
+        another reconcile.
+        """
         return MappingProxyType({source: _as_one(source, errors) for source, errors in self._errors.items()})
 
     def raise_errors(self) -> None:

@@ -169,6 +169,17 @@ def test_two_exceptions_for_one_node_are_both_reported() -> None:
     assert len(caught.value.exceptions) == 2
 
 
+def test_errors_are_in_the_order_of_the_first_failures() -> None:
+    """When parts fail in another order than they began, `errors` should list them in the order of their first failures."""
+    results = PassResults(clock=Clock())
+    with results.collect("a"):
+        for source in "cbc":
+            with results.collect(source):
+                raise ValueError(source)
+        raise ValueError("a")
+    assert [*results.errors] == ["c", "b", "a"]
+
+
 def test_raise_errors_is_a_no_op_after_a_successful_reconcile() -> None:
     """When no exception was caught during a reconcile, `PassResults.raise_errors` should return normally, because it
     has nothing to re-raise.
