@@ -16,6 +16,7 @@ PAGES = [
     README,
     *sorted(str(file.relative_to(DOCS).with_suffix("")) for file in DOCS.rglob("*.md") if "_build" not in file.parts),
 ]
+_PLACEHOLDER = re.compile(r"(?P<indent> +)\.\.\.  # the body of one_pass's collect block\n")
 
 
 def page(name: str) -> str:
@@ -67,11 +68,7 @@ def one_pass_with_timeouts(fragment: str) -> str:
     """Return the code of `one_pass` from docs/throttle.md, with `fragment` as its loop and an argument `timeouts`."""
     (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
     loop = re.search(r"    for node, .*\n(?: {8}.*\n)+? {8}with .*\n(?P<work>(?: {12}.*\n)+)", text)
-    completed = re.sub(
-        r"( +)\.\.\.  # same body as in one_pass\n",
-        lambda gap: textwrap.indent(textwrap.dedent(loop["work"]), gap[1]),
-        fragment,
-    )
+    completed = _PLACEHOLDER.sub(lambda gap: textwrap.indent(textwrap.dedent(loop["work"]), gap["indent"]), fragment)
     text = text.replace(loop[0], textwrap.indent(completed, "    "))
     return "from eviction import Requeue\nfrom informer import Duration\n" + text.replace(
         ") -> PassResults", "timeouts: dict[str, str]) -> PassResults"
@@ -80,7 +77,7 @@ def one_pass_with_timeouts(fragment: str) -> str:
 
 def is_fragment(text: str) -> bool:
     """Return whether a block is the loop that `one_pass_with_timeouts` completes, which cannot run on its own."""
-    return "...  # same body as in one_pass" in text
+    return _PLACEHOLDER.search(text) is not None
 
 
 def load(title: str) -> dict[str, Any]:

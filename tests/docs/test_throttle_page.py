@@ -132,7 +132,7 @@ def test_node_is_requeued_with_or_without_a_timeout(timed_pass, timeout, refusal
     evict = Mock(return_value=refusals)
     results = timed_pass({"node": started(86400)}, evict, EvictionThrottle(), {"node": timeout})
     evict.assert_called_once_with("node")
-    assert not results.errors
+    assert (results.source, results.errors) == ("node", {})
     assert results.requeue.delay == pytest.approx(delay, abs=5)
 
 
@@ -160,7 +160,7 @@ for node, started_at in drains.items():
             log.warning("%s: the drain has timed out", node)
             continue
         with results.collect(node, deadline=deadline) as report:
-            ...  # same body as in one_pass
+            ...  # the body of one_pass's collect block
 """
 
 

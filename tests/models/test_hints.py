@@ -355,6 +355,12 @@ def test_tag_does_not_select_the_class_beside_a_pydantic_model(library):
         assert named(union, {"it": {}}) == [("it.type", "")]
 
 
+def test_tag_does_not_select_the_class_beside_a_dict():
+    """When a union of classes with distinct tags also has a dict, an invalid object should be read as the dict."""
+    cat, dog = pet(Literal["cat"], lives=(int, REQUIRED)), pet(Literal["dog"])
+    assert read(holder(cat | dog | dict[str, Any]), {"it": {"type": "cat"}}).it == {"type": "cat"}
+
+
 def test_union_with_one_class_needs_no_discriminator_in_the_json():
     """When a field is `Cat | int` and Cat has `type: Literal["cat"] = "cat"`, an object without `type` should be read
     as a Cat, because the union has no other class.
