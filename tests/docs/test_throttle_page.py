@@ -147,7 +147,7 @@ def test_node_is_requeued_for_its_deadline_whatever_the_work_does(timed_pass, ou
 
 
 def test_node_that_has_timed_out_is_not_requeued(timed_pass):
-    """When the only node has timed out, the guide's loop should request no requeue, which would cause a hot loop."""
+    """When the only node has timed out, the guide's loop should request no requeue, to avoid a hot loop."""
     assert timed_pass({"node": started(601)}, Mock(), EvictionThrottle(), {"node": "10m"}).requeue == Requeue.DONE
 
 
