@@ -16,10 +16,8 @@ same way.
 from __future__ import annotations
 
 import importlib
-import sys
 from typing import TYPE_CHECKING
 
-from eviction.decide import budget_index, deadline, pass_results, pods, refusal, requeue, throttle
 from eviction.decide.budget_index import BudgetIndex
 from eviction.decide.deadline import Deadline
 from eviction.decide.pass_results import PassResults
@@ -45,23 +43,6 @@ else:
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})
 
-
-# Keep the module paths of earlier releases importable, because users' imports and pickles refer to them. This cannot
-# use `informer._moved`, because `import eviction` must not import `informer`. Unlike that shim, it must not set each old
-# module as an attribute of the package either, because `eviction.evict` is also the name of a function.
-budgets = budget_index
-sys.modules.update(
-    {
-        "eviction.budgets": budgets,
-        "eviction.deadline": deadline,
-        "eviction.evict": sys.modules[evict.__module__],
-        "eviction.pass_results": pass_results,
-        "eviction.pods": pods,
-        "eviction.refusal": refusal,
-        "eviction.requeue": requeue,
-        "eviction.throttle": throttle,
-    }
-)
 
 __all__ = [
     "BudgetIndex",

@@ -1,8 +1,7 @@
 """Ordinary mistakes in an argument get a clear error, and duck types that work are accepted."""
 
 import asyncio
-from datetime import UTC, datetime, timedelta
-from functools import total_ordering
+from datetime import timedelta
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
@@ -13,7 +12,6 @@ import eviction
 from informer import (
     DegradedListerWatcher,
     Duration,
-    InformerFactory,
     InformerOptions,
     KubeObject,
     ListOptions,
@@ -25,7 +23,6 @@ from informer import (
 )
 from informer.controller import Manager
 from informer.resources import PODS, SECRETS
-from informer.testing.eviction import FakeEvictions
 
 
 @pytest.fixture
@@ -130,50 +127,6 @@ async def test_decode_failure_is_reported_with_the_original_error_text(parse, re
     assert "must be" not in problem.reason
 
 
-class Indexed:
-    """An iterable that has no `__iter__`."""
-
-    def __init__(self, *items):
-        self.items = items
-
-    def __getitem__(self, index):
-        return self.items[index]
-
-
-async def test_pods_may_be_an_iterable_with_only_getitem():
-    """When a collection of pods has `__getitem__` but no `__iter__`, `pods_to_evict` and `evict_node` should still
-    accept it.
-    """
-    async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
-        FakeEvictions(server)
-        pods = Indexed(server.create(PODS, {"metadata": {"name": "a"}}))
-        assert [pod.name for pod in eviction.pods_to_evict(pods, force=True)] == ["a"]
-        result = await eviction.evict_node(api, "a", pods, throttle=eviction.EvictionThrottle())
-    assert [one.outcome for one in result.results] == [eviction.Outcome.EVICTED]
-
-
-async def test_evict_node_accepts_partial_test_doubles():
-    """When `evict_node` is given mocks as `throttle`, `budgets` or `metrics`, it should accept mocks that have only the
-    methods it actually calls.
-    """
-    expired = eviction.Deadline.since(datetime.now(UTC), 0, zero="expired")
-    async with testing.FakeApiServer([PODS]) as server, server.api_client() as api:
-        pods = [server.create(PODS, {"metadata": {"name": "a"}})]
-
-        throttle = Mock(["peek"])
-        await eviction.evict_node(api, "a", pods, throttle=throttle, deadline=expired, budgets={}, metrics={})
-        throttle.peek.assert_called_once_with("a")
-
-        throttle = Mock(["forget"])
-        await eviction.evict_node(api, "a", [], throttle=throttle, budgets=Mock(["forget"]), metrics={})
-        throttle.forget.assert_called_once_with("a")
-
-        throttle, budgets, metrics = eviction.EvictionThrottle(), Mock(["release_finished"]), Mock(["throttled"])
-        with throttle.acquire("a"):
-            await eviction.evict_node(api, "a", pods, throttle=throttle, budgets=budgets, metrics=metrics)
-        metrics.throttled.assert_called_once()
-
-
 def test_disabled_throttle_accepts_an_unhashable_key():
     """When throttling is disabled with `EvictionThrottle(0)`, `acquire` should succeed even if it is given an
     unhashable value such as `{}` in place of a node name.
@@ -181,26 +134,6 @@ def test_disabled_throttle_accepts_an_unhashable_key():
     throttle = eviction.EvictionThrottle(0)
     assert throttle.peek({}) is None
     assert throttle.acquire({})
-
-
-async def test_factory_checks_its_options_on_first_use():
-    """When `InformerFactory` is wrongly given a dict instead of an `InformerOptions`, it should start normally.
-    Creating the first informer should then raise a TypeError that explains the mistake.
-    """
-    async with (
-        testing.FakeApiServer([PODS]) as server,
-        server.api_client() as api,
-        InformerFactory(api, options={}) as factory,
-    ):
-        with pytest.raises(TypeError, match="options must be an InformerOptions, not dict"):
-            factory.informer(PODS)
-
-
-def test_informer_accepts_a_stub_in_place_of_informer_options():
-    """When `SharedInformer` is given a stub with only a `name` attribute in place of `InformerOptions`, the constructor
-    should accept it.
-    """
-    assert SharedInformer(testing.FakeListerWatcher(PODS), options=SimpleNamespace(name="a")).name == "pods.v1 (a)"
 
 
 async def test_listing_invalid_objects_does_not_type_check_the_namespace():
@@ -226,25 +159,6 @@ async def test_dict_as_a_finalizer_name_raises_value_error(manager):
     controller = manager.controller(manager.factory.informer(PODS), AsyncMock())
     with pytest.raises(ValueError, match="finalizer"):
         controller.finalizer({}, AsyncMock())
-
-
-@total_ordering
-class Limit:
-    """A setting that can be compared with a number, but has no `__float__`."""
-
-    def __lt__(self, number):
-        return number > 100
-
-
-async def test_max_backlog_accepts_a_number_like_object():
-    """When the limit on a handler's queued events, `max_backlog`, is a number-like object that supports comparisons but
-    not `float()`, the informer should accept it and deliver events.
-    """
-    source, added = testing.FakeListerWatcher(PODS), []
-    source.create("a")
-    async with SharedInformer(source, options=InformerOptions(max_backlog=Limit())) as pods:
-        await pods.add_handler(on_add=added.append).wait_for_sync()
-    assert [pod.metadata.name for pod in added] == ["a"]
 
 
 def test_scraping_eviction_metrics_raises_type_error_if_throttle_is_none():

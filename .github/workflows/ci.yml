@@ -29,7 +29,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # `nox -s previous` reads the previous release from the history
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"

@@ -3,18 +3,9 @@
 from __future__ import annotations
 
 
-def require_member(
-    name: str, value: object, member: str | tuple[str, ...], expected: str, *, optional: bool = False
-) -> None:
-    """Raise `TypeError` unless the argument has a member of the expected type, or is None and `optional`.
-
-    This does not ask for a class, so that mocks and duck types pass. A test double may have only the members
-    that one code path uses, so if the paths differ, pass a tuple with a member for each. One of them is enough.
-    """
-    if value is None and optional:
-        return
-    members = (member,) if isinstance(member, str) else member
-    if not any(hasattr(value, one) for one in members):
+def require_member(name: str, value: object, member: str, expected: str, *, optional: bool = False) -> None:
+    """Raise `TypeError` unless the argument has a member of the expected type, or is None and `optional`."""
+    if not (hasattr(value, member) or (value is None and optional)):
         raise TypeError(f"{name} must be {expected}, not {type(value).__name__}")
 
 
@@ -26,7 +17,7 @@ def require_key(name: str, value: object) -> None:
 
 def require_pods(pods: object) -> None:
     """Raise `TypeError` unless the argument `pods` can be iterated."""
-    require_member("pods", pods, ("__iter__", "__getitem__"), "a list of pods")
+    require_member("pods", pods, "__iter__", "a list of pods")
 
 
 def require_clock(clock: object) -> None:

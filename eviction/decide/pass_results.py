@@ -80,8 +80,6 @@ class PassResults:
         self._errors: dict[Hashable, list[Exception]] = {}
 
     def __repr__(self) -> str:
-        if not hasattr(self, "_errors"):  # a test double that skips `__init__`
-            return super().__repr__()
         requeue, source = self._first()
         return f"<{type(self).__name__} requeue={requeue!r} source={source!r} errors={len(self._errors)}>"
 

@@ -14,9 +14,3 @@ One step of one node does the following:
 Between steps, informers apply changes to pods, nodes and PDBs, and wake a node that can continue (`send/watches.py`).
 Unless a comment says otherwise, a time is a reading of the event loop's clock in seconds.
 """
-
-import importlib
-import sys
-
-# Earlier releases defined `drain`, `cordon` and `uncordon` in `eviction.drains.commands`.
-commands = sys.modules["eviction.drains.commands"] = importlib.import_module("eviction.drains.drain")

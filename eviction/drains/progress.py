@@ -6,7 +6,7 @@ import logging
 from collections.abc import Collection, Mapping
 from functools import partial
 
-from attrs import asdict, evolve, field, frozen
+from attrs import evolve, field, frozen
 
 from eviction.decide.arguments import require_member
 from eviction.decide.pods import SHOWN_PODS
@@ -73,15 +73,6 @@ class NodeProgress:
     detaching: bool = False
     timed_out: bool = field(default=False, eq=False)
     skipped: tuple[str, ...] = ()
-
-    def __getstate__(self) -> Mapping[str, object]:
-        return asdict(self, recurse=False)
-
-    def __setstate__(self, state: Mapping[str, object]) -> None:
-        # Pickles from earlier releases lack these attributes.
-        defaults = {"volumes": (), "detaching": False, "timed_out": False, "skipped": ()}
-        for name, value in {**defaults, **state}.items():
-            object.__setattr__(self, name, value)
 
     @property
     def message(self) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Literal, Protocol
 
-from attrs import asdict, evolve, field, frozen
+from attrs import evolve, field, frozen
 
 from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
@@ -27,8 +27,6 @@ from informer.core.problems import (
     json_types,
     path_text,
 )
-
-__all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 
 # The number of objects in which `MisspeltPaths` looks for similar field names.
 _EXAMPLES = 3
@@ -99,15 +97,6 @@ class FieldCheck:
 
     def __attrs_post_init__(self) -> None:
         object.__setattr__(self, "steps", parse_path(self.path))
-
-    def __getstate__(self) -> Mapping[str, object]:
-        return asdict(self, recurse=False)
-
-    def __setstate__(self, state: Mapping[str, object]) -> None:
-        # A pickle of an earlier release lacks these attributes.
-        added = {"expected_types": (), "allow": (), "required": False, "expected_is_plain": False}
-        for name, value in {**added, **state}.items():
-            object.__setattr__(self, name, value)
 
     def allowing(self, words: Iterable[str]) -> FieldCheck:
         """Return a copy of the check that also accepts the strings in `words` and lists them in `expected`.

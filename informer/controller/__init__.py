@@ -6,7 +6,6 @@ Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElecto
 from __future__ import annotations
 
 from eviction import Requeue
-from informer import _moved
 from informer.controller.context import Context
 from informer.controller.controller import Controller
 from informer.controller.failures import RetryError, TerminalError
@@ -32,5 +31,3 @@ __all__ = [
     "WorkItem",
     "WorkQueue",
 ]
-
-_moved.keep_old_paths(__name__)

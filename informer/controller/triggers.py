@@ -181,7 +181,7 @@ def needs_model(informer: SharedInformer[Any]) -> TypeError:
 
 def _caches_only_instances(informer: SharedInformer[Any]) -> bool:
     """Return whether the informer was assembled by hand around a `DegradedListerWatcher` with a model."""
-    scope = getattr(informer, "scopes", {}).get("")
+    scope = informer.scopes.get("")
     return scope is not None and getattr(scope.source, "_yields_instances", False) is True
 
 

@@ -173,7 +173,7 @@ class _Tracker:
                     recorder=Recorder(),
                     limiter=limiter,
                     name=name,
-                    page_size=self.scope.page_size,
+                    page_size=self.scope.options.page_size,
                 ).run()
             await self._wanted.wait()
 

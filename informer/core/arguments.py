@@ -1,15 +1,11 @@
 """Reports a wrong argument by its name, before it can fail inside the library.
 
-The checks ask for a member of the expected type, and not for its class, so that mocks and duck types pass. An error never
-shows an object, because it may be a Secret that was passed by mistake.
+An error never shows an object, because it may be a Secret that was passed by mistake.
 """
 
 from __future__ import annotations
 
-import operator
-from contextlib import suppress
 from datetime import timedelta
-from typing import Any
 
 _SCALARS = (str, int, float, type, type(None))
 
@@ -52,8 +48,7 @@ def require_string(name: str, value: object) -> None:
 
 def require_iterable(name: str, value: object) -> None:
     """Raise `TypeError` unless the argument can be iterated."""
-    if not hasattr(value, "__getitem__"):
-        require_member(name, value, "__iter__", "a list")
+    require_member(name, value, "__iter__", "a list")
 
 
 def require_hashable(name: str, value: object, expected: str = "a string") -> None:
@@ -66,13 +61,13 @@ def require_number(name: str, value: object, *, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument is a number, or is None and `optional`."""
     if value is None and optional:
         return
-    if not _is_number(value):
+    if not hasattr(value, "__float__"):
         raise wrong_type(name, value, "a number")
 
 
 def require_seconds(name: str, value: object, *, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument is a number of seconds, or is None and `optional`."""
-    if (value is None and optional) or _is_number(value):
+    if (value is None and optional) or hasattr(value, "__float__"):
         return
     if isinstance(value, timedelta):
         raise TypeError(f"{name} must be a number of seconds, not a timedelta; pass its total_seconds()")
@@ -91,14 +86,3 @@ def require_page_size(value: object) -> None:
 
 def _has_member(value: object, member: str) -> bool:
     return hasattr(type(value), member) or hasattr(value, member)  # asking the class first runs no property
-
-
-def _is_number(value: Any) -> bool:
-    """Return whether a value can be converted to a float or compared with a number, which is all that some callers do."""
-    if hasattr(value, "__float__"):
-        return True
-    for compare in (operator.lt, operator.le, operator.gt, operator.ge):
-        with suppress(TypeError):
-            compare(value, 0)
-            return True
-    return False

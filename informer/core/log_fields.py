@@ -78,7 +78,7 @@ def _is_googles_own(handler: logging.Handler) -> bool:
     """
     google: Any = sys.modules.get("google.cloud.logging_v2.handlers.handlers")
     cls = getattr(google, "CloudLoggingHandler", None)
-    if not isinstance(cls, type) or not isinstance(handler, cls):  # The program's tests may have mocked the package.
+    if cls is None or not isinstance(handler, cls):
         return False
     for name in ("handle", "filter", "emit"):
         if getattr(getattr(handler, name), "__func__", None) is not getattr(cls, name):

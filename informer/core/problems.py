@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Literal, TypeAlias, get_args
 
-from attrs import asdict, field, frozen
+from attrs import field, frozen
 
 from informer.core.arguments import require_iterable, require_string
 
@@ -143,15 +143,6 @@ class Problem:
         if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
             object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
 
-    def __getstate__(self) -> Mapping[str, object]:
-        return asdict(self, recurse=False)
-
-    def __setstate__(self, state: Mapping[str, object]) -> None:
-        # A pickle of an earlier release lacks these attributes.
-        added = {"expected_types": (), "no_command": "", "expected_is_plain": False}
-        for name, value in {**added, **state}.items():
-            object.__setattr__(self, name, value)
-
     @property
     def path_text(self) -> str:
         """The field path as a string, such as `spec.groups[1].tenant` or `spec.limits["example.test/gpu"]`."""
@@ -165,8 +156,7 @@ class Problem:
 
 def is_known_bad(problems: Iterable[Problem]) -> bool:
     """Return whether an object with these problems was taken out of service by its key."""
-    # A test double may lack the field.
-    return any(getattr(problem, "no_command", "") == RELEASE_THE_KEY for problem in problems)
+    return any(problem.no_command == RELEASE_THE_KEY for problem in problems)
 
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")

@@ -24,8 +24,6 @@ from informer.core.resource import Resource
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.listerwatcher.protocol import Item
 
-__all__ = ["Quarantine", "QuarantineChange", "Transition"]
-
 
 class Transition(StrEnum):
     """The way in which a quarantine entry has changed.
@@ -292,7 +290,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     def mark(self) -> int:
         """Return the sequence number of the latest entry update.
 
-        A list reads this number when it starts, and passes it to `clear_missing` when it is complete.
+        A list reads this number when it starts, and passes it to `_missing` when it is complete.
         """
         return self._count
 
@@ -300,16 +298,12 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         """Record that a valid object was seen or, with `any_good=False`, that a complete list had no valid object."""
         self._any_good = any_good
 
-    def clear_missing(self, present: Collection[str], mark: int) -> None:
-        """Clear as deleted the entries whose keys are not in `present`, the invalid keys of a complete list.
-
-        Entries that were updated after `mark` are kept, because a concurrent watch may be ahead of the list.
-        """
-        for key in self._missing(present, mark):
-            self.clear(key, Transition.DELETED)
-
     def _missing(self, present: Collection[str], mark: int) -> Iterator[str]:
-        """Yield the keys that `clear_missing` clears. The quarantine may change between two steps."""
+        """Yield the keys that are not in `present`, the invalid keys of a complete list.
+
+        Entries that were updated after `mark` are left out, because a concurrent watch may be ahead of the list. The
+        quarantine may change between two steps.
+        """
         for key in tuple(self._entries):
             if key not in present and key in self._entries and self._recorded_at[key] <= mark:
                 yield key

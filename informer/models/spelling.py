@@ -43,7 +43,7 @@ def nearest_first(key: str, spellings: Iterable[str]) -> list[str]:
     """Sort other spellings of `key` by precedence, for an object that has several of them.
 
     The spelling with the fewest differing characters wins: for `podIp`, `podIP` comes before `PODIP`. Spellings with a
-    hyphen come last. Releases before 0.4 ignored them, and an object that has both must keep giving the same value.
+    hyphen come last.
     """
 
     def precedence(spelling: str) -> tuple[bool, int, str]:

@@ -8,7 +8,6 @@ from attrs import frozen
 from informer import (
     DegradedListerWatcher,
     InformerFactory,
-    Lister,
     Metadata,
     NotFoundError,
     SharedInformer,
@@ -82,17 +81,3 @@ async def test_source_without_namespaces_is_silent(caplog, namespaces, known_bad
         assert len(hosts.lister.withheld() if known_bad else hosts.lister) == len(namespaces)
         assert is_absent(hosts.lister, "b")
     assert not warnings(caplog)
-
-
-@pytest.mark.parametrize("key", ["web", "shop/web"])
-def test_subclass_without_init_reports_an_absent_key(key):
-    """When a subclass of `Lister` overrides `get` and skips `__init__`, `in` should be False for an absent key."""
-
-    class Empty(Lister):
-        def __init__(self):
-            pass
-
-        def get(self, key):
-            raise NotFoundError(key)
-
-    assert key not in Empty()

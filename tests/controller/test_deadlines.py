@@ -171,13 +171,6 @@ async def test_deadline_that_expires_just_after_get_causes_a_prompt_pass():
         assert queue.done(item, deadline.clamp(Requeue.DONE)) == pytest.approx(0.2)
 
 
-@pytest.mark.parametrize("backoff", [Backoff(initial=0.01), Backoff(), SLOW], ids=lambda backoff: str(backoff.initial))
-async def test_mock_of_a_requeue_keeps_the_floor(backoff):
-    """When a program's test returns a mock of `Requeue` with only a delay, it should count as a plain requeue."""
-    result = mock.MagicMock(spec=Requeue, delay=5.0)
-    assert await delay_of(result, backoff, held_seconds=1) == pytest.approx(max(5, backoff.initial))
-
-
 async def test_requeue_never_comes_before_its_own_delay():
     """When a requeue's delay is longer than the time to its deadline, it should wait for that delay."""
     assert await delay_of(Requeue(30, deadline_in=1)) == pytest.approx(30)

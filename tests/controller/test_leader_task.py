@@ -6,7 +6,6 @@ import asyncio
 import logging
 from importlib.metadata import version
 from typing import Any
-from unittest import mock
 
 import pytest
 from kubernetes_asyncio.client import CoreV1Api
@@ -132,18 +131,6 @@ async def test_leadership_is_reported_lost_right_after_a_long_blocking_call(serv
         ):
             await manager.run()
     assert seen == [True, False]
-
-
-async def test_leader_status_of_a_manager_can_be_assigned_or_mocked() -> None:
-    """When a user's test assigns or mocks `manager.leads`, which says whether the replica is the leader, the attribute
-    should return the assigned value.
-    """
-    manager = Manager("test", leader_election=True)
-    with mock.patch.object(manager, "leads", new=True):
-        assert manager.leads
-    assert not manager.leads
-    manager.leads = True
-    assert manager.leads
 
 
 async def test_api_is_usable_once_the_manager_has_a_client(server: FakeApiServer) -> None:

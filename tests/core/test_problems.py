@@ -306,21 +306,10 @@ def test_error_for_a_secret_describes_valid_values_but_hides_the_actual_one():
     assert "planted" not in bad.summary
 
 
-def test_pickles_with_the_old_module_name_load():
-    """When a pickle refers to QuarantinedObject in its former module, `informer.problems`, it should still load."""
-    assert pickle.loads(b"cinformer.problems\nQuarantinedObject\n.") is QuarantinedObject
-    assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
-
-
-def test_validation_error_loads_from_both_current_and_old_pickles():
-    """When a validation error (`Problem`) is unpickled, it should keep its `expected_types` attribute. A pickle from
-    before that attribute existed should load with an empty tuple.
-    """
+def test_problem_survives_pickling():
+    """When a validation error (`Problem`) is unpickled, it should keep its `expected_types` attribute."""
     problem = Problem(("spec", "size"), "0", "no", expected_types=("integer",))
     assert pickle.loads(pickle.dumps(problem)).expected_types == ("integer",)
-    old = Problem.__new__(Problem)
-    old.__setstate__({name: value for name, value in problem.__getstate__().items() if name != "expected_types"})
-    assert (old, old.expected_types) == (problem, ())
 
 
 @pytest.mark.parametrize("types", ["string", ("int",), (str,)])

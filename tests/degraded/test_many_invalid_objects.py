@@ -60,19 +60,6 @@ async def test_missing_entries_are_cleared_in_time_slices(streaming: bool, monke
     assert [*source.quarantine] == ["team-a/49"]
 
 
-async def test_overridden_clear_missing_decides() -> None:
-    """When a subclass of `Quarantine` overrides `clear_missing`, that method should decide what a list clears."""
-
-    class KeepsX(Quarantine):
-        def clear_missing(self, present, mark):
-            super().clear_missing({*present, "team-a/x"}, mark)
-
-    source = DegradedListerWatcher(Scripted([bad("x"), bad("y")], []), checks=DURATION, quarantine=KeepsX())
-    await source.list(ListOptions())
-    await source.list(ListOptions())
-    assert [*source.quarantine] == ["team-a/x"]
-
-
 async def test_cache_frees_old_entries_in_time_slices(monkeypatch) -> None:
     """When a relist finds many quarantined objects gone, other tasks should run while the cache frees their entries."""
     source = FakeListerWatcher(WIDGETS)

@@ -1,9 +1,7 @@
 """A pytest plugin that plays a fixed tenth of each program's scenes: `pytest -p tests.docs.sampling`.
 
-`nox -s faults` plays all scenes. The runs that repeat them for another Python, other dependencies or the previous release
+`nox -s faults` plays all scenes. The runs that repeat them for another Python or other dependencies
 use this sample. If INFORMER_TEST_SCENE is set, it selects the scenes instead, and an empty value selects them all.
-
-The plugin is copied into the previous release's checkout, so it changes scenes.py from the outside.
 """
 
 from __future__ import annotations

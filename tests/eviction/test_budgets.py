@@ -257,7 +257,6 @@ def test_pdb_with_enough_healthy_pods_does_not_restrict_an_unready_pod(world) ->
     world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
     assert world.index.budget_of(pod()) == ("default", "web")
     assert world.index.budget_of(pod(ready=False)) is None
-    assert [world.index.headroom(("default", name)) for name in ("web", "absent")] == [2, None]
 
 
 def test_delete_event_without_a_name_removes_no_cached_pdb(world) -> None:

@@ -10,7 +10,6 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
-from attrs import frozen
 
 import eviction
 
@@ -93,27 +92,3 @@ def test_omitted_anchor_is_an_ordinary_zero():
     assert (omitted, hash(omitted), repr(omitted)) == (explicit, hash(explicit), "Deadline(_left=600, _anchor=0.0)")
     assert pickle.dumps(omitted) == pickle.dumps(explicit)
     assert pickle.loads(pickle.dumps(omitted)) == explicit
-
-
-@pytest.mark.parametrize("slots", [True, False])
-def test_warning_does_not_hide_the_hook_of_a_mixin(Deadline, slots, caplog):
-    """When a subclass inherits `__attrs_post_init__` from a mixin, that hook should run once for each instance, provided
-    that the subclass has an attrs decorator.
-    """
-    seen = []
-
-    class Mixin:
-        def __attrs_post_init__(self):
-            seen.append(self)
-
-    @frozen(slots=slots)
-    class Decorated(Deadline, Mixin):
-        pass
-
-    class Undecorated(Deadline, Mixin):
-        pass
-
-    created = [Decorated(), Decorated(600), Decorated.since(START, 600)]
-    Undecorated()
-    assert seen == created
-    assert len(caplog.records) == 1

@@ -1,14 +1,11 @@
 """`InformerOptions.max_backoff`: how often an informer retries during an outage."""
 
 import asyncio
-import base64
 import math
-import pickle
 from functools import partialmethod
 from itertools import pairwise
 
 import pytest
-from attrs import evolve, frozen
 
 from informer import ApiError, InformerOptions, SharedInformer
 from informer.cache.reflector import Reflector
@@ -16,14 +13,6 @@ from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 
 UNAVAILABLE = ApiError("unavailable", status=503)
-
-# InformerOptions(name="shop"), as 0.5.0 pickled it.
-RELEASED_PICKLE = base64.b64decode(
-    "gASVIAEAAAAAAACMGmluZm9ybWVyLmluZm9ybWVycy5vcHRpb25zlIwPSW5mb3JtZXJPcHRpb25zlJOUKYGUfZQojAxpbml0aWFsX2xpc3SUjA"
-    "RsaXN0lIwVY29uc2lzdGVudF9maXJzdF9saXN0lIiMDXJlc3luY19wZXJpb2SUTowLbWF4X2JhY2tsb2eUTRAnjAhyZWdpc3RyeZROjA1yZWxp"
-    "c3RfcGVyaW9klE6MD3JlcXVlc3RfdGltZW91dJRHQF4AAAAAAACMDXdhdGNoX3RpbWVvdXSUR0BywAAAAAAAjAdtYXhfYmFklE6MDG9uX3VuaG"
-    "VhbHRoeZROjA91bmhlYWx0aHlfYWZ0ZXKUR0CCwAAAAAAAjARuYW1llIwEc2hvcJR1Yi4="
-)
 
 
 @pytest.fixture
@@ -98,44 +87,3 @@ def test_invalid_max_backoff_raises_value_error(wrong):
     """When `max_backoff` is below 1 second or is not a finite number, `InformerOptions` should raise ValueError."""
     with pytest.raises(ValueError, match="max_backoff must be a finite number of seconds and at least 1, not "):
         InformerOptions(max_backoff=wrong)
-
-
-def test_older_pickle_gets_the_default_max_backoff():
-    """When InformerOptions pickled by a release without `max_backoff` are loaded, `max_backoff` should have its default
-    value, and reading an unknown attribute should still raise AttributeError.
-    """
-    loaded = pickle.loads(RELEASED_PICKLE)
-    assert loaded == evolve(loaded) == pickle.loads(pickle.dumps(loaded)) == InformerOptions(name="shop")
-    with pytest.raises(AttributeError, match="'InformerOptions' object has no attribute 'backoff'"):
-        _ = loaded.backoff
-
-
-def test_older_pickle_of_a_subclass_gets_the_default_max_backoff():
-    """When a subclass of InformerOptions was pickled by a release without `max_backoff`, the unpickled options should
-    have the default `max_backoff`.
-    """
-
-    @frozen
-    class TeamOptions(InformerOptions):
-        team: str
-
-    state = TeamOptions("shop").__getstate__()
-    del state["max_backoff"]
-    loaded = TeamOptions.__new__(TeamOptions)
-    loaded.__setstate__(state)
-    assert loaded == TeamOptions("shop")
-
-
-def test_options_subclass_falls_back_to_getattr_of_its_mixin():
-    """When a class inherits from both `InformerOptions` and a mixin, reading an unknown attribute should call the
-    mixin's `__getattr__`, although `InformerOptions` defines its own `__getattr__` too.
-    """
-
-    class Regional:
-        def __getattr__(self, name):
-            return f"{name} in eu"
-
-    class TeamOptions(InformerOptions, Regional):
-        pass
-
-    assert (TeamOptions().zone, TeamOptions().max_backoff) == ("zone in eu", 30)

@@ -4,14 +4,11 @@ import asyncio
 import logging
 import random
 from contextlib import asynccontextmanager
-from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
-from attrs import asdict
 
 from informer import ApiError, InformerFactory, InformerOptions, ListOptions, Page, SharedInformer, scan
-from informer.errors import AnswerTooLargeError, InformerError, ItemTooLargeError
+from informer.core.errors import AnswerTooLargeError, InformerError, ItemTooLargeError
 from informer.testing import FakeApiServer, FakeListerWatcher, match
 from informer.testing.faults import Cut, Delay, Drip, DropEvents, End, NoAnswer, Together, status_answer
 from tests.support import TIMEOUT_CHECK, WIDGETS, good, obj
@@ -539,14 +536,3 @@ async def test_page_size_must_be_a_positive_integer(value, error):
         InformerOptions(page_size=value)
     with pytest.raises(error, match=r"^page_size must be"):
         await scan(FakeListerWatcher(WIDGETS), page_size=value)
-
-
-@pytest.mark.parametrize("double", [SimpleNamespace, Mock])
-async def test_double_of_the_options_needs_no_page_size(double):
-    """When a test's double of the options does not set `page_size`, the informer should use the default."""
-    options = double()
-    vars(options).update(asdict(InformerOptions(), filter=lambda option, _: option.name != "page_size"))
-    source = Scripted([(0, 1, "")])
-    async with SharedInformer(source, options=options) as informer:
-        await informer.wait_for_sync(timeout=1)
-    assert source.limits == [500]

@@ -146,7 +146,7 @@ async def read_change_write(cluster: Cluster, resource: Resource, model: type, n
     async def write(instance: Any, context: Context) -> int:
         expected = content(context.object.to_dict())
         await context.patch(instance)
-        assert not context.writes
+        assert not context._reconcile.writes
         places = sorted(free_texts(expected, instance, ()), key=lambda one: -len(one[0]))[:2]
         for applies, (path, holder, name) in enumerate(places):
             setattr(holder, name, "changed")

@@ -309,7 +309,7 @@ async def test_pruned_field_and_mutating_webhook_cause_no_patch_loop(core: Clust
 
     async def reconcile(_, context):
         await context.patch({"spec": {"minReadySeconds": 1, "noSuchField": 1}})
-        if not context.writes:
+        if not context._reconcile.writes:
             rested.set()
 
     async with stamping(core, place.name), operator(core.client, DEPLOYMENTS, place.name, reconcile):
@@ -409,7 +409,7 @@ async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster
         async with during_a_run(core.client, OWNERS, place.name, DEPLOYMENTS) as (context, manager):
             for replicas in steps:
                 await deploy(context, manager.factory.informer(DEPLOYMENTS, namespace=place.name), body, replicas)
-        written = [write.object["spec"]["replicas"] for write in context.writes]
+        written = [write.object["spec"]["replicas"] for write in context._reconcile.writes]
         return sorted({*written, (await place.objects(DEPLOYMENTS))["shop"]["spec"]["replicas"]})
 
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):

@@ -198,9 +198,9 @@ async def test_apply_removes_an_old_managers_fields_across_api_versions(core: Cl
         for _ in range(2):
             version = (await core.get(ours, name, namespace=namespace))["metadata"]["resourceVersion"]
             await manager.factory.informer(ours, namespace=namespace).wait_for_version(version, timeout=GIVE_UP_SECONDS)
-            sent = len(context.writes)
+            sent = len(context._reconcile.writes)
             await context.apply(ours, body, take_fields_of=["old"])
-        assert len(context.writes) == sent
+        assert len(context._reconcile.writes) == sent
         found = await core.get(theirs, name, namespace=namespace)
         assert ("labels" in found["metadata"], len(found["metadata"]["ownerReferences"])) == (False, 1)
         entries = [one for one in found["metadata"]["managedFields"] if one["manager"] == "old"]

@@ -241,9 +241,9 @@ async def test_repeated_apply_is_skipped_until_an_applied_field_changes(core: Cl
                 await manager.factory.informer(resource, namespace=place.name).wait_for_version(
                     version, timeout=GIVE_UP_SECONDS
                 )
-                before = len(context.writes)
+                before = len(context._reconcile.writes)
                 await context.apply(resource, body, adopt=False)
-                assert len(context.writes) - before == expected
+                assert len(context._reconcile.writes) - before == expected
 
 
 async def test_write_fight_warning_names_the_field_and_the_other_manager(core: Cluster, place: Place, caplog):

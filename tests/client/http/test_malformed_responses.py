@@ -87,7 +87,7 @@ async def test_rest_of_a_secret_is_not_logged_for_the_next_request(caplog):
             factory.informer(CONFIG_MAPS)
             await asyncio.sleep(60)
     assert VALUE not in caplog.text
-    assert re.search(r"configmaps.*: ClientResponseError: malformed HTTP \(not shown\): Bad\w+", caplog.text)
+    assert re.search(r"configmaps.*: malformed HTTP \(not shown\): Bad\w+", caplog.text)
 
 
 async def test_error_names_the_type_of_the_parsers_error():

@@ -153,7 +153,7 @@ class GeneratedEdits:
         error = {"lost": ApiError, "cancelled": asyncio.CancelledError}.get(scene)
         with pytest.raises(error) if error else nullcontext():
             await call
-        await context.finish_writes()
+        await context._reconcile.calls.finish()
 
         mutate(self.expected[part], seed, dict)
         stored = await self.send("GET", self.path)

@@ -155,7 +155,7 @@ class Judge:
     async def judge(self, run: str, calls: list[str]) -> None:
         writes = [self.write(run, call) for call in calls]
         name, context = writes[0][0], self.runs[run][0]
-        before, sent = await self.state(self.here, name), len(context.writes)
+        before, sent = await self.state(self.here, name), len(context._reconcile.writes)
         try:
             await asyncio.gather(*(ours(context) for _, ours, _ in writes))
         except ApiError as error:
@@ -163,10 +163,10 @@ class Judge:
             assert meant_another or (error.status, before) == (404, None), self.story(error)
             self.counts["refused"] += 1
         else:
-            self.counts["sent" if len(context.writes) > sent else "skipped"] += 1
+            self.counts["sent" if len(context._reconcile.writes) > sent else "skipped"] += 1
             for _, _, plain in writes:
                 await plain(self.twin)
-            if len(context.writes) > sent:
+            if len(context._reconcile.writes) > sent:
                 self.unheard.discard(name)
                 self.deleted.discard((run, name))
             elif name in self.unheard or (calls == ["delete"] and (run, name) in self.deleted):

@@ -66,7 +66,7 @@ async def test_patch_with_non_json_values_is_serialized_and_sent_only_once(serve
         for _ in range(2):
             await context.patch_status(MappingProxyType({"it": given}), Condition("Ready", True, "Done", None))
             await context.patch({"spec": {"it": given}})
-        return len(context.writes)
+        return len(context._reconcile.writes)
 
     assert await once(server, act) == 2
     (found,) = server.objects(WEBSITES)
