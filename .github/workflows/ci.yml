@@ -28,7 +28,6 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-        with:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"

@@ -187,20 +187,21 @@ def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
     """When a pod and its blocking PDB are passed as informer objects (`KubeObject`) instead of dicts, the library
     should still read the pod's labels and status and predict that its eviction is blocked.
     """
-    objects = pytest.importorskip("informer.core.objects")
     import json
 
-    world.index.set(objects.KubeObject.parse(json.dumps(budget()).encode()))
+    from informer import KubeObject
+
+    world.index.set(KubeObject.parse(json.dumps(budget()).encode()))
     body: dict[str, Any] = {
         "metadata": {"name": "web-0", "namespace": "default", "uid": "u", "labels": WEB, "deletionTimestamp": None},
         "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]},
     }
-    parsed = objects.KubeObject.parse(json.dumps(body).encode())
+    parsed = KubeObject.parse(json.dumps(body).encode())
     assert world.index.verdict(parsed) == "blocked"
     ref = PodRef.of(parsed)
     assert (ref, ref.labels, ref.phase, ref.ready, ref.terminating) == (PodRef(name="web-0", namespace="default", uid="u"), WEB, "Running", False, False)  # fmt: skip
     body["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    assert PodRef.of(objects.KubeObject.parse(json.dumps(body).encode())).terminating
+    assert PodRef.of(KubeObject.parse(json.dumps(body).encode())).terminating
 
 
 @pytest.mark.parametrize("missing", ["name", "namespace", "uid"])

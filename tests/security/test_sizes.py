@@ -11,10 +11,8 @@ from contextlib import asynccontextmanager
 from itertools import count
 from unittest import mock
 
-import aiohttp
 import pytest
 from kubernetes_asyncio.client import ApiClient, Configuration
-from packaging.version import Version
 
 from informer import (
     AnswerTooLargeError,
@@ -94,8 +92,6 @@ async def test_endless_list_response_is_cut_off(answer: str):
     """When the headers or the body of a LIST response never end, the client should raise ApiError after reading a
     bounded number of bytes.
     """
-    if answer == "headers" and Version(aiohttp.__version__) < Version("3.13.4"):
-        pytest.skip("aiohttp before 3.13.4 reads any number of headers")
     endless = Endless(*LISTS[answer])
     with mock.patch("informer.client.http.body.PAGE_BYTES", 4 * MIB):
         async with endless.source() as source:

@@ -72,7 +72,7 @@ def refuse(response: Any) -> None:
     """If the response is a redirect, close it and raise RedirectedError."""
     if response.status in {301, 302, 303, 307, 308}:
         location = response.headers.get("Location") or response.headers.get("URI") or ""
-        response.close()  # Older versions of aiohttp would leave this to the garbage collector.
+        response.close()  # Otherwise, the connection could stay open until the response is garbage collected.
         raise RedirectedError(response.status, _origin(str(response.url), location))
 
 

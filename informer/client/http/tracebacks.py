@@ -7,8 +7,6 @@ import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-import attrs
-
 T = TypeVar("T")
 
 
@@ -53,6 +51,4 @@ def _bare(key: Any) -> Any:
     """Return aiohttp's connection key without the proxy's password, and without the SSL context, which cannot be
     pickled.
     """
-    changes = {"proxy": key.proxy and key.proxy.with_user(None), "proxy_auth": None, "ssl": key.ssl is not False}
-    known = {name: value for name, value in changes.items() if hasattr(key, name)}
-    return attrs.evolve(key, **known) if attrs.has(type(key)) else key._replace(**known)
+    return key._replace(proxy=key.proxy and key.proxy.with_user(None), proxy_auth=None, ssl=key.ssl is not False)

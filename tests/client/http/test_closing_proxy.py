@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from aiohttp import StreamReader
 
 from informer import ApiError, ApiListerWatcher, ListOptions, connect
 from informer.client.http.body import Body
@@ -25,10 +24,6 @@ from tests.security.tls import Authority
 from tests.support import WIDGETS
 
 pytestmark = pytest.mark.every_host
-adjustable = pytest.mark.skipif(
-    not hasattr(StreamReader, "set_read_chunk_size"),
-    reason="aiohttp before 3.14 cannot enlarge the buffer of an answer",
-)
 ITEMS_PER_MB = 10
 
 
@@ -103,8 +98,8 @@ def own_client(url: str) -> Any:
     [
         ("own", 4, True),
         ("connect", 10, False),
-        pytest.param("own", 10, False, marks=adjustable),
-        pytest.param("own", 20, True, marks=adjustable),
+        ("own", 10, False),
+        ("own", 20, True),
     ],
 )
 async def test_every_page_arrives(
@@ -126,7 +121,6 @@ async def test_every_page_arrives(
             assert await count(ApiListerWatcher(api, WIDGETS)) == megabytes * ITEMS_PER_MB
 
 
-@adjustable
 async def test_large_list_succeeds_on_retry_behind_a_proxy_that_disconnects(
     tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:

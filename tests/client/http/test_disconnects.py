@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager, closing
 from typing import Any
 
 import pytest
-from aiohttp.client_proto import ResponseHandler
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
@@ -27,7 +26,6 @@ from tests.oidc import Provider
 from tests.support import WIDGETS
 
 
-@pytest.mark.usefixtures("_any_aiohttp")
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_watch_resumes_after_the_session_is_replaced(package: str) -> None:
     """When the caller replaces an ApiClient's `rest_client` and closes the old aiohttp session, the informer should
@@ -79,7 +77,6 @@ READERS: dict[str, Callable[[Any], Any]] = {
 }
 
 
-@pytest.mark.usefixtures("_any_aiohttp")
 @pytest.mark.parametrize("status", [200, 500])
 @pytest.mark.parametrize("end", ["closed client", "malformed chunk"])
 @pytest.mark.parametrize("reader", READERS)
@@ -98,7 +95,6 @@ async def test_silently_dropped_connection_raises_api_error(reader: str, end: st
             await asyncio.wait_for(reading, 3)
 
 
-@pytest.mark.usefixtures("_any_aiohttp")
 async def test_closed_client_fails_the_read_of_a_body_with_a_length() -> None:
     """When the client is closed before a body has reached its Content-Length, the list should fail within seconds."""
     async with stalled(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{") as (api, _):
@@ -185,7 +181,6 @@ async def test_reset_of_an_idle_connection_is_not_logged(caplog: pytest.LogCaptu
     assert not caplog.records
 
 
-@pytest.mark.skipif(not hasattr(ResponseHandler, "closed"), reason="aiohttp before 3.12 keeps no such error")
 async def test_closed_watch_leaves_no_unretrieved_exception() -> None:
     """When the client closes a watch and the TLS shutdown then fails, asyncio should have no "exception was never
     retrieved" error to log.

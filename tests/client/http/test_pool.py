@@ -9,7 +9,6 @@ from typing import Any
 
 import aiohttp
 import pytest
-from packaging.version import Version
 
 from informer import ApiError, InformerFactory, Resource, connect
 from informer.client.http import transport
@@ -97,9 +96,6 @@ async def test_custom_session_applies_to_every_request(
         assert [one.headers.get("x-gateway") for one in server.requests] == ["1"] * (6 + 6 + 3)
 
 
-@pytest.mark.skipif(
-    Version(aiohttp.__version__) < Version("3.10.11"), reason="this aiohttp lets no request pass one that waits"
-)
 async def test_lease_renewal_bypasses_a_full_pool() -> None:
     """When the caller's own requests fill the client's connection pool, LeaderElector should still renew its Lease on
     time instead of queueing behind them.

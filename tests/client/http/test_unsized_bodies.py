@@ -8,8 +8,7 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from informer import ApiError, ApiListerWatcher, ListOptions, connect
-from informer.client.http import disconnects
+from informer import ApiListerWatcher, ListOptions, connect
 from informer.client.http.single_request import request
 from tests.kubeconfigs import isolate, write
 from tests.oidc import Provider, jwt
@@ -39,15 +38,13 @@ def kubeconfig(authority, monkeypatch, tmp_path):
     return lambda url, **users: write(tmp_path / "config", {"server": url} | trust, **users)
 
 
-@pytest.fixture(params=["with the headers", "as a poll is due"])
-def send(request, monkeypatch):
+@pytest.fixture(params=["with the headers", "after the headers"])
+def send(request):
     """A function that sends a body without a length."""
-    if request.param == "as a poll is due":
-        monkeypatch.setattr(disconnects, "_POLL_SECONDS", 0)  # in every iteration of the event loop
 
     async def send(writer, body):
         writer.write(HEAD)
-        if request.param == "as a poll is due":
+        if request.param == "after the headers":
             for _ in range(20):  # until the client waits for the body
                 await asyncio.sleep(0)
         writer.write(body)
@@ -69,7 +66,6 @@ async def serving(tls, respond):
         await asyncio.sleep(60)
 
 
-@pytest.mark.usefixtures("_any_aiohttp")
 @pytest.mark.parametrize("reader", ["list", "write"])
 async def test_body_that_ends_with_its_connection_is_read(reader, tls, kubeconfig, send):
     """When the response to a list or a write ends with its TLS connection, the client should read all of it."""
@@ -81,7 +77,6 @@ async def test_body_that_ends_with_its_connection_is_read(reader, tls, kubeconfi
             assert await request(api, "POST", "/", body={}, timeout=30) == LIST
 
 
-@pytest.mark.usefixtures("_any_aiohttp")
 async def test_new_refresh_token_is_stored_if_the_issuers_body_ends_with_its_connection(
     authority, tls, kubeconfig, send
 ):
@@ -96,23 +91,3 @@ async def test_new_refresh_token_is_stored_if_the_issuers_body_ends_with_its_con
         async with connect(file):
             pass
     assert "replacement" in file.read_text()
-
-
-@pytest.mark.parametrize("_any_aiohttp", ["polled"], indirect=True)
-@pytest.mark.usefixtures("_any_aiohttp")
-async def test_malformed_chunk_fails_without_waiting_for_a_silent_tls_peer(tls, kubeconfig):
-    """When a server sends a malformed chunk and then ignores the TLS shutdown, the poll should fail the list within
-    seconds.
-    """
-
-    async def respond(writer):
-        writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
-        await asyncio.sleep(1)
-        writer.write(b"no size\r\n")
-        writer.transport.pause_reading()
-        await asyncio.sleep(10)
-        writer.transport.abort()
-
-    async with serving(tls, respond) as url, connect(kubeconfig(url)) as api:
-        with pytest.raises(ApiError, match="the connection broke"):
-            await asyncio.wait_for(ApiListerWatcher(api, WIDGETS).list(ListOptions()), 3)
