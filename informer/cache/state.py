@@ -19,7 +19,7 @@ from informer.core._aio import TimeSlice
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import ErrorLog
 from informer.core.objects import KubeObject, is_recreated, same_content
-from informer.core.quarantined import same_for_handlers
+from informer.core.quarantined import QuarantinedObject, same_for_handlers
 from informer.listerwatcher.protocol import Deleted, Item, Withheld
 
 _log = logging.getLogger("informer.store")
@@ -78,11 +78,21 @@ class State(Generic[T]):
     indexes: dict[str, IndexData[T]] = field(factory=dict)
     unidentifiable: int = 0
     moves: int = 0
+    _by_uid: tuple[tuple[int, int], Mapping[str, QuarantinedObject]] | None = field(default=None, init=False)
 
     def get(self, key: str) -> Item[T] | QuarantinedItem[T] | None:
         """Return the valid or quarantined object with this key, or None if there is none."""
         item = self.items.get(key)
         return self.quarantined.get(key) if item is None else item
+
+    def quarantined_by_uid(self) -> Mapping[str, QuarantinedObject]:
+        """Return a snapshot of the quarantined objects. Callers share one snapshot until those objects change."""
+        revision = (self.moves, len(self.quarantined))  # a deletion is the only change that is not a move
+        cached = self._by_uid
+        if cached is None or cached[0] != revision:
+            entries = {one.withheld.uid: one.withheld.entry for one in [*self.quarantined.values()]}
+            cached = self._by_uid = (revision, entries)
+        return cached[1]
 
     def keys_have_namespaces(self) -> bool:
         """Return whether there are objects and their keys have namespaces, which those of a custom source may lack."""

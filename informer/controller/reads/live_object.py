@@ -44,6 +44,8 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     # depends on it, and another writer's changes would otherwise look like changes that the caller reverts.
     if not reconcile.is_reconciled(resource, key):
         reconcile.observed.on_read(resource, key, obj)
+    if obj is not None:
+        reconcile.reads.add(resource, key, obj, is_live=True)
     if obj is None or reader is None:
         return obj
     instance = _read_model(reader, obj)

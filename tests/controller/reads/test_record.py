@@ -1,0 +1,122 @@
+"""The record of what a reconcile has read."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer import Problem
+from informer.core import reads as module
+from informer.core.reads import current_reads
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website
+
+
+def no_typo(obj):
+    if obj["data"].get("typo"):
+        yield Problem(("data", "typo"), "is a typo")
+
+
+async def with_lister(server, act):
+    """Return the result of `act(lister, reads, context)` in a reconcile. The ConfigMap `bad` is quarantined."""
+    server.create(WEBSITES, website())
+    server.create(CONFIG_MAPS, config_map("good", namespace="shop"))
+    server.create(CONFIG_MAPS, config_map("bad", namespace="shop", labels={"tier": "web"}) | {"data": {"typo": "x"}})
+    informers = []
+
+    def setup(manager, _controller):
+        informers.append(manager.factory.informer(CONFIG_MAPS, checks=[no_typo]))
+        informers[0].add_index("all", lambda _obj: ["yes"])
+
+    return await once(server, lambda _obj, context: act(informers[0].lister, current_reads.get(), context), setup)
+
+
+@pytest.mark.parametrize(
+    ("read", "has_state", "listed", "omitted"),
+    [
+        (lambda lister: lister.list(), True, ["good"], ["bad"]),
+        (lambda lister: lister.values(), True, ["good"], ["bad"]),
+        (lambda lister: lister.items(), True, ["good"], ["bad"]),
+        (lambda lister: lister.by_index("all", "yes"), True, ["good"], ["bad"]),
+        (lambda lister: lister.list(label_selector="tier=web"), False, [], ["bad"]),
+        (lambda lister: lister.list(label_selector="!tier"), True, ["good"], []),
+        (lambda lister: lister.list(namespace="other"), False, [], []),
+        (lambda lister: lister.keys(), False, [], ["bad"]),
+        (lambda lister: lister.index_values("all"), False, [], ["bad"]),
+        (lambda lister: lister.withheld(), False, ["bad"], []),
+        (lambda lister: lister.get("shop/good"), True, [], []),
+        (lambda lister: lister.last_valid("shop/good"), True, [], []),
+        (len, False, [], []),
+    ],
+)
+async def test_each_read_of_a_lister_is_recorded(server, read, has_state, listed, omitted):
+    """When a reconcile reads a lister, the record should have the states that it got, the objects that a listing
+    returned, and the quarantined objects that the listing left out.
+    """
+
+    async def act(lister, reads, _context):
+        read(lister)
+        return (
+            bool(reads.states(CONFIG_MAPS, "shop/good")),
+            [name for name in ("good", "bad") if reads.listed_uid(CONFIG_MAPS, f"shop/{name}")],
+            [entry.name for entry in reads.omitted()],
+        )
+
+    assert await with_lister(server, act) == (has_state, listed, omitted)
+
+
+async def test_argument_and_get_are_recorded(server):
+    """When a reconcile reads its object again with `Context.get`, the record should have both states."""
+
+    async def act(_lister, reads, context):
+        await context.get(WEBSITES, "a")
+        return [read.is_live for read in reads.states(WEBSITES, "shop/a")]
+
+    assert await with_lister(server, act) == [False, True]
+
+
+async def test_record_ends_with_the_reconcile(server):
+    """When a task that a reconcile has started reads a lister after the reconcile, it should record nothing."""
+    tasks = []
+
+    async def later(lister, reads):
+        await asyncio.sleep(1)
+        lister.list()
+        return reads.states(CONFIG_MAPS, "shop/good"), reads.listed_uid(CONFIG_MAPS, "shop/good"), [*reads.omitted()]
+
+    async def act(lister, reads, _context):
+        lister.list()
+        tasks.append(asyncio.create_task(later(lister, reads)))
+
+    await with_lister(server, act)
+    assert await tasks[0] == ([], None, [])
+
+
+async def test_polling_keeps_the_first_state_and_a_bounded_number_of_others(server, monkeypatch):
+    """When a reconcile lists a changing object many times, the record should keep its first and latest states only."""
+    monkeypatch.setattr(module, "_MAX_UNINDEXED", 5)
+
+    async def act(lister, reads, _context):
+        for number in range(40):
+            lister.list()
+            server.patch(CONFIG_MAPS, "good", {"data": {"a": str(number)}}, namespace="shop")
+            await asyncio.sleep(0.01)
+        return [read.state["data"]["a"] for read in reads.states(CONFIG_MAPS, "shop/good")]
+
+    assert await with_lister(server, act) == ["b", *map(str, range(24, 39))]
+
+
+async def test_deleted_quarantined_object_is_no_longer_omitted(server):
+    """When a quarantined object is deleted, a listing in a later record should not report it as omitted."""
+
+    async def act(lister, _reads, _context):
+        server.create(CONFIG_MAPS, config_map("worse", namespace="shop") | {"data": {"typo": "x"}})
+        await asyncio.sleep(0.1)
+        lister.list()
+        server.delete(CONFIG_MAPS, "bad", namespace="shop")
+        await asyncio.sleep(0.1)
+        current_reads.set(later := module.Reads())
+        lister.list()
+        return [entry.name for entry in later.omitted()]
+
+    assert await with_lister(server, act) == ["worse"]
