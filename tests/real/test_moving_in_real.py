@@ -374,7 +374,7 @@ async def test_restored_pvc_is_owned_again(core: Cluster, place: Place, with_fie
             await core.shell(str(refusal.value).partition("run: ")[2])
         found = await context.apply(CLAIMS, claim, adopt=False)
         key = await context.get_or_create(SECRETS, {"metadata": {"name": "key"}, "data": {"a": "bmV3"}})
-    annotations = {} if with_fields else {"kube-informer/applied-by": "shop"}
+    annotations = {} if with_fields else {"kube-informer/handed-over-to": f"shop/{restored}"}
     assert (found.uid, owners(found), dict(found.metadata.annotations)) == (restored, ["a"], annotations)
     assert ("a" in found.metadata.labels) != with_fields, "only with its managedFields does a removal take effect"
     assert (key["data"], owners(key)) == ({"a": "b2xk"}, [])

@@ -8,7 +8,6 @@ controller is never adopted.
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import math
 import shlex
@@ -35,6 +34,8 @@ MARKER_ANNOTATION = "kube-informer/applied-by"
 
 Its value is never read. What counts is that `managedFields` lists it under one of the operator's field managers.
 """
+_HAND_OVER_ANNOTATION = "kube-informer/handed-over-to"
+"""The annotation with which a person makes an object the operator's own."""
 _COLLECTION_SECONDS = 300.0
 """How long the garbage collector may take to delete a dependent before we warn."""
 
@@ -147,7 +148,7 @@ async def needs_adoption(
     if is_our_work:
         return False
     if adopt is False:
-        command = await _hand_over_command(reconcile, resource, obj)
+        command = _hand_over_command(reconcile, resource, obj)
         raise ValueError(
             f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
             " Choose another name, or pass adopt=True to take over all such objects."
@@ -162,6 +163,8 @@ def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool
     Fields that were applied with `shared=True` count only for another shared apply. Contributing to an object does not
     entitle the operator to the whole object.
     """
+    if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
+        return True
     operator = reconcile.writer.name
     managers = applied_fields(obj).keys()
     if operator in managers or _has_creator(reconcile, obj):
@@ -182,16 +185,21 @@ async def _marker_body(reconcile: ReconcileWriter, resource: Resource, obj: Kube
     return {"apiVersion": resource.api_version, "kind": await reconcile.writer.kind_of(resource), "metadata": metadata}
 
 
-async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
-    """Return a command that applies the marker annotation under `creator_name`.
+def _hand_over_value(reconcile: ReconcileWriter, obj: KubeObject) -> str:
+    """Return the value of `_HAND_OVER_ANNOTATION`. The uid keeps a copy or a namesake from being handed over too."""
+    return f"{reconcile.writer.name}/{obj.uid}"
 
-    The command is idempotent, because that field manager applies nothing else to an existing object. Under the usual
-    field manager, a second run would remove every field that the operator has applied since the first.
+
+def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
+    """Return a command with which a person makes an object the operator's own.
+
+    It must not be a `kubectl apply --server-side`. If the object was made by a client-side apply, then kubectl moves
+    all of its fields to the given field manager, and removes those that the new body lacks.
     """
-    creator = creator_name(reconcile)
-    body = await _marker_body(reconcile, resource, obj)
-    apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={creator}", "-f", "-"]
-    return f"printf %s {shlex.quote(json.dumps(body, separators=(',', ':')))} | {shlex.join(apply)}"
+    words = ["kubectl", "annotate", str(resource) if resource.group else resource.plural, obj.name]
+    if obj.namespace:
+        words += ["-n", obj.namespace]
+    return shlex.join([*words, "--overwrite", f"{_HAND_OVER_ANNOTATION}={_hand_over_value(reconcile, obj)}"])
 
 
 def report_adoption(reconcile: ReconcileWriter, resource: Resource, key: str) -> None:
