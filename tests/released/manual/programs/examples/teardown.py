@@ -1,0 +1,165 @@
+"""A controller without a Manager that drains the nodes of terminating NodePools.
+
+HyperShift keeps a NodePool's nodes and pods in a separate, hosted cluster, so it needs
+`--hosted-kubeconfig FILE`. Without that flag, the NodePools' own cluster is drained.
+
+Pods are evicted until the NodePool's `nodeDrainTimeout` has passed since its deletion.
+The nodes of an invalid or known-bad NodePool are left alone. An unmanaged pod or an
+`emptyDir` volume stops its node's drain, unless you let `pods_to_evict` accept it.
+Another controller must hold each NodePool with a finalizer, and remove its machines.
+Each eviction is logged at INFO. A pod that tolerates the cordon can return to its node
+and be evicted in every pass; use a `Drainer` for such pods.
+
+Run `python teardown.py NAMESPACE [KNOWN_BAD_KEY ...]`, and stop it with Ctrl-C. It
+needs the RBAC permissions `list` and `watch` on NodePools. In the nodes' cluster, it
+needs `list` and `watch` on nodes and pods, `patch` on nodes, and `create` on
+`pods/eviction`. Run one replica, as there is no leader election.
+"""
+
+import argparse
+import asyncio
+import logging
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+import eviction
+import informer
+from eviction import Deadline, EvictionThrottle, PassResults, Requeue
+from informer import ApiListerWatcher, KubeObject, Lister, Resource, SharedInformer
+from informer.resources import NODES, PODS
+
+NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
+POOL = "hypershift.openshift.io/nodePool"
+IDLE_SECONDS = 10  # the longest pause between two passes
+Drain = Callable[[KubeObject, Deadline], Awaitable[Requeue]]
+log = logging.getLogger("teardown")
+utc_now = partial(datetime.now, UTC)
+
+
+@dataclass
+class Spec:
+    node_drain_timeout: timedelta = timedelta(0)  # zero means no limit
+
+
+@dataclass
+class NodePool:
+    metadata: informer.Metadata
+    spec: Spec
+
+
+async def one_pass(
+    pools: Lister[NodePool],
+    nodes: Lister[KubeObject],
+    drain: Drain,
+    now: Callable[[], datetime] = utc_now,
+) -> Requeue:
+    clock = asyncio.get_running_loop().time
+    results = PassResults(floor=1.0, clock=clock)
+    valid_pools = {pool.metadata.name: pool for pool in pools.list()}
+
+    async def visit(node: KubeObject) -> None:
+        with results.collect(node.name) as report:  # an error stops only this node
+            pool = valid_pools.get(node.metadata.labels[POOL])
+            if pool and pool.metadata.deletion_timestamp:
+                # The server stores the start, so a restart does not move the deadline.
+                started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
+                timeout = pool.spec.node_drain_timeout
+                deadline = Deadline.since(started_at, timeout, now=now(), clock=clock)
+                report(await drain(node, deadline))
+
+    async with asyncio.TaskGroup() as visits:
+        for node in nodes.list():
+            # After a second, a slow node continues while the next one starts.
+            await asyncio.wait([visits.create_task(visit(node))], timeout=1)
+    for name, error in results.errors.items():
+        log.warning("%s: %s: %s", name, type(error).__name__, error)
+    results.add("new work", Requeue.after(IDLE_SECONDS))
+    return results.requeue  # the earliest one
+
+
+async def run(
+    api: informer.CallsApi,
+    namespace: str,
+    known_bad: set[str],
+    now: Callable[[], datetime] = utc_now,
+    *,
+    hosted: informer.CallsApi | None = None,
+) -> None:
+    hosted = hosted or api  # the cluster of the nodes and pods
+    source = ApiListerWatcher(api, NODEPOOLS, namespace=namespace)
+    checks = [informer.checks.known_bad(known_bad)]
+    degraded = informer.DegradedListerWatcher(source, model=NodePool, checks=checks)
+    pools = SharedInformer(degraded)
+    nodes = SharedInformer(ApiListerWatcher(hosted, NODES, label_selector=POOL))
+    pods = SharedInformer(ApiListerWatcher(hosted, PODS))
+    by_node = pods.add_index("node", lambda pod: [pod["spec"].get("nodeName", "")])
+    throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+    timed_out: set[str] = set()  # the UIDs of the nodes whose timeout has been logged
+
+    async def drain(node: KubeObject, deadline: Deadline) -> Requeue:
+        if not node.get("spec", {}).get("unschedulable"):
+            await eviction.cordon(hosted, node.name)
+            return Requeue.NOW  # cordon the other nodes before these pods move
+        remaining = eviction.pods_to_evict(by_node[node.name])
+        if deadline.expired:
+            if remaining and node.metadata.uid not in timed_out:
+                timed_out.add(node.metadata.uid)
+                log.warning("%s: timed out with %d pods", node.name, len(remaining))
+            return Requeue.DONE
+        timed_out.discard(node.metadata.uid)  # the timeout may have been extended
+        result = await eviction.evict_node(
+            hosted, node.name, remaining, throttle=throttle, deadline=deadline
+        )
+        for attempt in result.results:
+            if attempt.outcome is eviction.Outcome.EVICTED:
+                log.info("%s: evicted %s", node.name, attempt.pod.key)
+        if result.blocked:
+            log.warning("%s", result.message)
+        return result.requeue
+
+    async with pools, nodes, pods:
+        for each in (pools, nodes, pods):
+            await each.wait_for_sync(timeout=60)
+        if not nodes.lister.list():
+            log.warning("no node has the label %s; check --hosted-kubeconfig", POOL)
+        while True:
+            requeue = await one_pass(pools.lister, nodes.lister, drain, now)
+            timed_out &= {node.metadata.uid for node in nodes.lister.list()}
+            delay = requeue.delay  # None means that no requeue was requested
+            await asyncio.sleep(IDLE_SECONDS if delay is None else delay)
+
+
+async def main(
+    namespace: str, known_bad: set[str], hosted_kubeconfig: str | None = None
+) -> None:
+    async with informer.connect() as api:
+        log.info("watching the NodePools in %s", namespace)
+        if hosted_kubeconfig is None:
+            await run(api, namespace, known_bad)
+        else:
+            async with informer.connect(hosted_kubeconfig) as hosted:
+                await run(api, namespace, known_bad, hosted=hosted)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description="Drain terminating NodePools.")
+    parser.add_argument("namespace", help="the namespace of the NodePools")
+    parser.add_argument(
+        "known_bad", nargs="*", default=[], help="NAMESPACE/NAME of a NodePool to skip"
+    )
+    parser.add_argument("--hosted-kubeconfig", help="the cluster of the nodes and pods")
+    arguments = parser.parse_intermixed_args()
+    if not arguments.namespace:
+        parser.error("namespace must not be empty")
+    for key in arguments.known_bad:  # a malformed key would leave its pool unprotected
+        name = "[a-z0-9]([a-z0-9.-]*[a-z0-9])?"
+        if not re.fullmatch(f"{re.escape(arguments.namespace)}/{name}", key):
+            parser.error(f"each key must be {arguments.namespace}/NAME, not {key!r}")
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    known_bad = set(arguments.known_bad)
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(arguments.namespace, known_bad, arguments.hosted_kubeconfig))

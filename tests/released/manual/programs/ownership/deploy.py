@@ -1,0 +1,19 @@
+from typing import Any
+
+from informer import KubeObject, SharedInformer
+from informer.controller import Context
+from informer.resources import DEPLOYMENTS
+
+
+async def deploy(
+    context: Context,
+    deployments: SharedInformer[KubeObject],
+    body: dict[str, Any],  # The Deployment, without spec.replicas.
+    replicas: int | None,  # None while an autoscaler is in charge.
+) -> None:
+    name = body["metadata"]["name"]
+    exists = f"{context.namespace}/{name}" in deployments.lister
+    if replicas is not None and exists:
+        scale = {"metadata": {"name": name}, "spec": {"replicas": replicas}}
+        await context.apply(DEPLOYMENTS, scale, shared=True, adopt=False)
+    await context.apply(DEPLOYMENTS, body, adopt=False)

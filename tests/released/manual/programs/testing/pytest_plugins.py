@@ -1,0 +1,1 @@
+pytest_plugins = ["informer.testing.pytest_plugin"]
