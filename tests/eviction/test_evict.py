@@ -299,10 +299,8 @@ async def test_rejected_v1_falls_back_to_v1beta1() -> None:
     assert [name for name, _ in api.evictions] == ["v1", "web-0", "web-0"]
 
 
-async def test_unhashable_client_skips_discovery() -> None:
-    """When an API client is unhashable, `evict` should still evict the pod, but skip discovering the Eviction API's
-    version. That version is cached with the client as a dict key.
-    """
+async def test_unhashable_client_is_refused() -> None:
+    """When a client cannot be the key under which its Eviction version is kept, it should raise before any request."""
 
     @frozen(eq=True, unsafe_hash=False)
     class Values:
@@ -310,8 +308,9 @@ async def test_unhashable_client_skips_discovery() -> None:
         call_api: Any
 
     inner = FakeApi()
-    assert (await evict(Values(inner, inner.call_api), pod("web-0"))).outcome is Outcome.EVICTED
-    assert [method for method, _, _ in inner.calls] == ["POST"]
+    with pytest.raises(TypeError, match="cannot evict with this client: unhashable"):
+        await evict(Values(inner, inner.call_api), pod("web-0"))
+    assert inner.calls == []
 
 
 # ---------------------------------------------------------------- one pass over a node

@@ -5,7 +5,6 @@ import logging
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -115,7 +114,11 @@ async def test_one_cluster_keeps_its_templates(server, caplog, call, template):
 async def test_client_without_an_address_keeps_the_callers_server(server, caplog):
     """When a wrapper hides the client's configuration, it should log under the server of the reconcile."""
     async with server.api_client() as api:
-        await in_a_reconcile(server, partial(forbidden_eviction, server, SimpleNamespace(call_api=api.call_api)))
+
+        class Wrapper:
+            call_api = staticmethod(api.call_api)
+
+        await in_a_reconcile(server, partial(forbidden_eviction, server, Wrapper()))
     assert [record.api_server for record in caplog.records] == [server.url]
 
 

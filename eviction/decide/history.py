@@ -1,7 +1,7 @@
 """Remember what `evict_node` needs to know about a blocked node from one attempt to the next.
 
-The caller passes the same throttle to every call, so the histories live as long as that throttle. They are not stored
-inside it, because a throttle that is turned off keeps no keys.
+Each throttle owns one `NodeHistories`. It is separate from the throttle's entries, because a throttle that is turned
+off keeps no entries.
 
 Nothing reports that a blocked node was deleted: a caller may also use the throttle's `forget` on a node that it still
 drains. `note_call` therefore drops a history once its node has had no call from one sweep to the next.
@@ -11,26 +11,20 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Hashable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Final
-from weakref import WeakKeyDictionary
 
 from attrs import define, field
 
 from eviction.decide.backoff import NEEDS_HUMAN
 from eviction.decide.pods import PodRef
 from eviction.decide.refusal import UNANSWERED, Refusal, describe_refusal
-from eviction.decide.throttle import EvictionThrottle
 from eviction.decide.turns import Turns
 
 _MAX_NODES: Final = 10_000
 """Bounds the histories of nodes that were deleted while they were blocked. Kubernetes supports 5,000 nodes."""
 _SWEEP_SECONDS: Final = 12 * 3600.0
 """The minimum time between two sweeps. It is long because one pass over the nodes can take hours if a webhook hangs."""
-
-_histories: WeakKeyDictionary[EvictionThrottle, _Histories] = WeakKeyDictionary()
-_lock: Final = threading.Lock()
 
 
 @define
@@ -71,39 +65,36 @@ class NodeHistory:
         return refusal.kind in NEEDS_HUMAN
 
 
-@define
-class _Histories:
-    """The histories of one throttle's nodes."""
+class NodeHistories:
+    """The histories of one throttle's nodes. Tasks and threads can share an instance."""
 
-    by_node: dict[Hashable, NodeHistory] = field(factory=dict)
-    idle: set[Hashable] = field(factory=set)  # The nodes that were due at the last sweep, and have had no call since.
-    swept_at: float = -math.inf
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._by_node: dict[Hashable, NodeHistory] = {}  # The least recently tried node comes first.
+        self._idle: set[Hashable] = set()  # The nodes that were due at the last sweep, and have had no call since.
+        self._swept_at = -math.inf
 
+    def note_call(self, node: Hashable, now: float, delayed_nodes: Callable[[], Iterable[Hashable]]) -> None:
+        """Record that the node is still being drained, and drop the histories of idle nodes if a sweep is due.
 
-def note_call(throttle: EvictionThrottle, node: Hashable) -> None:
-    """Record that the node is still being drained, and drop the histories of idle nodes if a sweep is due."""
-    with _lock, suppress(KeyError):  # The throttle may have no histories.
-        histories = _histories[throttle]
-        histories.idle.discard(node)
-        now = throttle.now()
-        if now - histories.swept_at >= _SWEEP_SECONDS:
-            waiting = {denied.key for denied in throttle.snapshot()}
-            histories.by_node = {key: kept for key, kept in histories.by_node.items() if key not in histories.idle}
-            histories.idle = histories.by_node.keys() - waiting - {node}
-            histories.swept_at = now
+        `delayed_nodes` returns the nodes that the throttle makes wait. They need no call, so they are not idle.
+        """
+        with self._lock:
+            self._idle.discard(node)
+            if self._by_node and now - self._swept_at >= _SWEEP_SECONDS:
+                self._by_node = {key: kept for key, kept in self._by_node.items() if key not in self._idle}
+                self._idle = self._by_node.keys() - delayed_nodes() - {node}
+                self._swept_at = now
 
+    def of(self, node: Hashable) -> NodeHistory:
+        """Return the node's history, which is empty unless its last attempt was blocked."""
+        with self._lock:
+            history = self._by_node[node] = self._by_node.pop(node, NodeHistory())
+            if len(self._by_node) > _MAX_NODES:
+                del self._by_node[next(iter(self._by_node))]
+            return history
 
-def history_of(throttle: EvictionThrottle, node: Hashable) -> NodeHistory:
-    """Return the node's history, which is empty unless its last attempt was blocked."""
-    with _lock:
-        histories = _histories.setdefault(throttle, _Histories()).by_node
-        histories[node] = histories.pop(node, NodeHistory())  # The least recently tried node comes first.
-        if len(histories) > _MAX_NODES:
-            del histories[next(iter(histories))]
-        return histories[node]
-
-
-def forget_history(throttle: EvictionThrottle, node: Hashable) -> None:
-    """Drop the history of a node that is no longer blocked, or whose drain has timed out."""
-    with _lock, suppress(KeyError):
-        del _histories[throttle].by_node[node]
+    def forget(self, node: Hashable) -> None:
+        """Drop the history of a node that is no longer blocked, or whose drain has timed out."""
+        with self._lock:
+            self._by_node.pop(node, None)
