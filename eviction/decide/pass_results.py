@@ -14,10 +14,10 @@ In this pass over three nodes, the second asks for the earliest requeue, and the
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from datetime import timedelta
-from types import MappingProxyType, TracebackType
+from types import TracebackType
 from typing import Final
 
 from attrs import evolve, frozen
@@ -135,11 +135,13 @@ class PassResults:
     def errors(self) -> Mapping[Hashable, Exception]:
         """The exception of each part that failed, by source. A part that failed several times has an `ExceptionGroup`.
 
+        The mapping is a view, so it also shows the parts that fail later.
+
         The sources are in the order of their first failures, which can differ between passes if parts run
         concurrently. Sort them before you write them into a status, because each change of that status can trigger
         another reconcile.
         """
-        return MappingProxyType({source: _as_one(source, errors) for source, errors in self._errors.items()})
+        return _Errors(self._errors)
 
     def raise_errors(self) -> None:
         """Raise the exceptions that were caught during the pass, if there are any.
@@ -235,5 +237,21 @@ class _Part:
         return True
 
 
-def _as_one(source: Hashable, errors: list[Exception]) -> Exception:
-    return errors[0] if len(errors) == 1 else ExceptionGroup(f"{source} failed {len(errors)} times", errors)
+class _Errors(Mapping[Hashable, Exception]):
+    """A read-only view of the errors of a pass. Parts may fail while a caller iterates over it."""
+
+    def __init__(self, errors: Mapping[Hashable, list[Exception]]) -> None:
+        self._errors = errors
+
+    def __getitem__(self, source: Hashable) -> Exception:
+        errors = self._errors[source]
+        return errors[0] if len(errors) == 1 else ExceptionGroup(f"{source} failed {len(errors)} times", errors)
+
+    def __iter__(self) -> Iterator[Hashable]:
+        return iter([*self._errors])
+
+    def __len__(self) -> int:
+        return len(self._errors)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Generic, TypeAlias, TypeVar, cast
 
-from attrs import define, field
+from attrs import define, field, frozen
 from msgspec import Struct
 
 from informer.core._aio import TimeSlice
@@ -65,6 +65,7 @@ class State(Generic[T]):
         items: The valid objects, by key.
         quarantined: The quarantined objects, by key.
         namespaces: The valid objects, by namespace and then by key.
+        quarantined_in: The quarantined objects, by namespace and then by key.
         indexes: The indexes, by name.
         unidentifiable: The number of objects that had no usable key.
         moves: Counts the moves of objects between `items` and `quarantined`. If a reader in another thread finds a
@@ -75,6 +76,7 @@ class State(Generic[T]):
     items: dict[str, Item[T]] = field(factory=dict)
     quarantined: dict[str, QuarantinedItem[T]] = field(factory=dict)
     namespaces: dict[str, dict[str, Item[T]]] = field(factory=dict)
+    quarantined_in: dict[str, dict[str, QuarantinedItem[T]]] = field(factory=dict)
     indexes: dict[str, IndexData[T]] = field(factory=dict)
     unidentifiable: int = 0
     moves: int = 0
@@ -130,6 +132,19 @@ class State(Generic[T]):
         for index in self.indexes.values():
             index.drop(key)
 
+    def quarantine(self, key: str, held: QuarantinedItem[T]) -> None:
+        """Store a quarantined object, replacing any previous one with its key."""
+        self.quarantined[key] = held
+        self.quarantined_in.setdefault(key.rpartition("/")[0], {})[key] = held
+
+    def _release(self, key: str) -> None:
+        del self.quarantined[key]
+        namespace = key.rpartition("/")[0]
+        bucket = self.quarantined_in[namespace]
+        del bucket[key]
+        if not bucket:
+            del self.quarantined_in[namespace]
+
     def apply(self, event: Item[T] | Withheld | Deleted[T]) -> Sequence[Delta[T]]:
         """Apply one watch event and return the deltas for the handlers. The cost is O(1) per index."""
         key = event.key
@@ -141,17 +156,41 @@ class State(Generic[T]):
                 self.put(event)
             if quarantined is not None:
                 self.moves += 1
-                del self.quarantined[key]
+                self._release(key)
         elif isinstance(event, Withheld):
             # Add to `quarantined` before removing from `items`, so that no other thread ever finds the object absent.
-            self.quarantined[key] = QuarantinedItem(event, last_good(before, event))
+            self.quarantine(key, QuarantinedItem(event, last_good(before, event)))
             self.moves += 1
             self.drop(key)
         else:
             self.drop(key)
             if quarantined is not None:
-                del self.quarantined[key]
+                self._release(key)
         return deltas
+
+
+@frozen
+class IndexHolders:
+    """Records that one namespace has objects under an index value, in a table that all namespaces share.
+
+    Attributes:
+        table: The namespaces that have objects under each value.
+        namespace: The namespace whose values are recorded.
+    """
+
+    table: dict[str, dict[str, None]]
+    namespace: str
+
+    def add(self, value: str) -> None:
+        """Record that the namespace has objects under a value."""
+        self.table.setdefault(value, {})[self.namespace] = None
+
+    def discard(self, value: str) -> None:
+        """Record that the namespace has no object under a value."""
+        namespaces = self.table.get(value, {})
+        namespaces.pop(self.namespace, None)
+        if not namespaces:
+            self.table.pop(value, None)
 
 
 @define(eq=False)
@@ -163,6 +202,7 @@ class IndexData(Generic[T]):
         values: The user's index function.
         errors: Logs the exceptions of that function.
         complete: Whether the initial pass over the store's objects has finished.
+        holders: Is told which values have objects, if the informer watches a list of namespaces.
         buckets: The objects, by index value and then by key.
         by_key: The index values of each key.
         failed: The keys for which the function raised, each with the version whose failure was already reported.
@@ -172,13 +212,14 @@ class IndexData(Generic[T]):
     values: Callable[[T], Iterable[str]]
     errors: ErrorLog = field(factory=lambda: ErrorLog(_log))
     complete: bool = field(default=True, kw_only=True)
+    holders: IndexHolders | None = field(default=None, kw_only=True)
     buckets: dict[str, dict[str, Item[T]]] = field(factory=dict)
     by_key: dict[str, tuple[str, ...]] = field(factory=dict)
     failed: dict[str, str] = field(factory=dict)
 
     def empty_copy(self) -> IndexData[T]:
         """Return an index with the same function and no objects. It remembers which failures were already reported."""
-        return IndexData(self.name, self.values, self.errors, failed=self.failed.copy())
+        return IndexData(self.name, self.values, self.errors, holders=self.holders, failed=self.failed.copy())
 
     def put(self, item: Item[T]) -> None:
         """Index an object under its current values, and remove it from its previous ones."""
@@ -199,7 +240,12 @@ class IndexData(Generic[T]):
         before = self.by_key.get(key, ())
         # Add before removing, so that another thread never misses the object under a value that has not changed.
         for value in found:
-            self.buckets.setdefault(value, {})[key] = item
+            bucket = self.buckets.get(value)
+            if bucket is None:
+                bucket = self.buckets[value] = {}
+                if self.holders is not None:
+                    self.holders.add(value)
+            bucket[key] = item
         if before and before != found:
             for value in set(before).difference(found):
                 self._leave(value, key)
@@ -223,6 +269,8 @@ class IndexData(Generic[T]):
         bucket = self.buckets.get(value)
         if bucket is not None and bucket.pop(key, None) is not None and not bucket:
             del self.buckets[value]  # empty buckets would leak memory (kubernetes#84959)
+            if self.holders is not None:
+                self.holders.discard(value)
 
 
 def _strings(index: str, found: Any) -> tuple[str, ...]:
@@ -324,7 +372,7 @@ class StorePendingList(Generic[T]):
                     deltas[Added].append(Delta(key, Added(event.object, True)))
                     continue
             else:
-                new.quarantined[key] = QuarantinedItem(event, last_good(before, event))
+                new.quarantine(key, QuarantinedItem(event, last_good(before, event)))
             for delta in compute_deltas(before, event):
                 deltas[type(delta.change)].append(delta)
         for key in new.quarantined:  # afterwards `found` holds only Items, as the cast above claims

@@ -35,7 +35,7 @@ _WORDS: Final = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL")),
 }
 _NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)")
-_NUMERIC: Final = re.compile(r"[-+0-9][-+.\w]*|\.\d(_?\d)*([eE][-+]?\d(_?\d)*)?", re.ASCII)
+_NUMERIC: Final = re.compile(r"[-+0-9][-+.\w]*|\.\d[-+\w]*", re.ASCII)
 _OCTAL: Final = re.compile(r"[-+]?0[0-7]+")
 _TAG: Final = "tag:yaml.org,2002:"
 _TYPES: Final[dict[str, set[type]]] = {
@@ -44,6 +44,7 @@ _TYPES: Final[dict[str, set[type]]] = {
     f"{_TAG}float": {int, float},
     f"{_TAG}null": {type(None)},
 }
+_NOT_SPACE: Final = re.compile(r"\S")
 _JSON_START: Final = re.compile(r"[ \t\r\n]*(?=\{)")
 # Unlike YAML, kubectl allows a comment or any Unicode space directly after the dashes, and a byte order mark at the
 # start of each document.
@@ -168,10 +169,10 @@ def _text(data: bytes | str) -> str:
 
 def _json_documents(text: str) -> Iterator[Any]:
     decoder = json.JSONDecoder(parse_constant=str)
-    while text := text.lstrip():
-        document, end = decoder.raw_decode(text)
+    end = 0
+    while start := _NOT_SPACE.search(text, end):
+        document, end = decoder.raw_decode(text, start.start())
         yield document
-        text = text[end:]
 
 
 def _events(text: str) -> Iterator[Any]:
@@ -331,7 +332,8 @@ def _unquoted(word: str) -> Any:
 
 def _number(word: str) -> int | float | None:
     if _NUMERIC.fullmatch(word):
-        digits = word.replace("_", "")
+        # After a leading dot, kubectl allows an underscore only between two digits, and so does `float`.
+        digits = word if word.startswith(".") else word.replace("_", "")
         with suppress(ValueError):
             if -(1 << 63) <= (whole := int(digits, 8 if _OCTAL.fullmatch(digits) else 0)) < 1 << 64:
                 return whole

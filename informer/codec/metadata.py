@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
@@ -200,7 +199,7 @@ def read_head(raw: bytes) -> Head | None:
     """Return the `Head` of an object, or None if the object is malformed and needs `read_head_tolerant`."""
     try:
         meta: _WireHeadMeta = _head(raw).metadata
-        labels = read_labels(bytes(meta.labels)) if meta.labels else _NO_LABELS
+        labels = _label_sets[bytes(meta.labels)] if meta.labels else _NO_LABELS
     except DECODE_ERRORS:
         return None
     # Derive an upper bound for the nesting of JSON objects from the size, because counting braces takes 9,000
@@ -213,15 +212,29 @@ def read_head(raw: bytes) -> Head | None:
     return Head(meta.name, meta.namespace, meta.uid, meta.resource_version, labels, meta.managed_fields)
 
 
-@lru_cache(maxsize=4096)
-def read_labels(text: bytes) -> Mapping[str, str]:
-    """Decode labels. Equal JSON gives the same mapping, which saves memory because the pods of a workload share labels.
+class _LabelSets(dict[bytes, Mapping[str, str]]):
+    """Decodes labels. Equal JSON gives the same mapping, which saves memory because the pods of a workload share labels.
 
-    Raises:
-        msgspec.MsgspecError: The input is not a map of strings. The other `DECODE_ERRORS` are possible as well.
+    A lookup raises one of the `DECODE_ERRORS` if the JSON is not a map of strings. The cache is limited in bytes,
+    because an object can have any number of labels, and each change of one label makes a new set.
     """
-    labels: Mapping[str, str] = _labels(text)
-    return labels
+
+    _LARGEST_SET_BYTES = 8 << 10
+    _TOTAL_BYTES = 1 << 20
+    _bytes = 0
+
+    def __missing__(self, text: bytes) -> Mapping[str, str]:
+        labels: Mapping[str, str] = _labels(text)
+        if len(text) <= self._LARGEST_SET_BYTES:
+            self._bytes += len(text)
+            if self._bytes > self._TOTAL_BYTES:
+                self.clear()
+                self._bytes = len(text)
+            self[text] = labels
+        return labels
+
+
+_label_sets = _LabelSets()
 
 
 # Matches the UID in a watch event of a built-in kind. Its fields are in the order of the Go struct, so only a few

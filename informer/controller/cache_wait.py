@@ -42,13 +42,12 @@ async def wait_until_seen(informer: SharedInformer[Any], writes: Sequence[Write]
             if write.object is None or write.removed:
                 await waiting.for_object(scope, write.key, partial(_is_deleted, scope.cache, write), None)
             elif is_decimal(write.version):  # other resourceVersions cannot be compared
-                has_it = partial(_has_version, scope.cache, int(write.version))
-                if has_it():
+                if scope.cache.reached(int(write.version)):
                     continue
                 # Also wait if the key is cached but the response does not match the selector. The response may be a
                 # Scale, which has no labels, or the write may have moved the object out of the selector.
                 if write.key in scope.cache.state.items or _selects(informer, origin_of(scope.source), write):
-                    await scope.cache.wait(has_it)
+                    await scope.cache.wait_for_version(int(write.version))
 
 
 def _selects(informer: SharedInformer[Any], origin: Origin, write: Write) -> bool:
@@ -67,10 +66,6 @@ def _selects(informer: SharedInformer[Any], origin: Origin, write: Write) -> boo
     if not shows_all_fields and paths - {"metadata.name", "metadata.namespace"}:
         return False
     return compile_field_selector(origin.field_selector)(obj.to_dict())
-
-
-def _has_version(cache: Cache[Any], version: int) -> bool:
-    return cache.ended or cache.reached(version)
 
 
 def _is_deleted(cache: Cache[Any], write: Write, obj: object) -> bool:

@@ -7,6 +7,7 @@ cache, the fake API server and a real API server.
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
@@ -90,7 +91,7 @@ class _Labels:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.tokens: list[str] = []
+        self.tokens: deque[str] = deque()
         at = 0
         while found := _TOKEN.match(text, at):
             self.tokens.append(found[1] or found[2])
@@ -98,7 +99,7 @@ class _Labels:
         self.tokens.append("")
 
     def requirements(self) -> Iterator[LabelMatcher]:
-        if self.tokens == [""]:
+        if not self.tokens[0]:
             return
         yield self.requirement()
         while self.tokens[0]:
@@ -107,7 +108,7 @@ class _Labels:
 
     def requirement(self) -> LabelMatcher:
         if self.tokens[0] == "!":
-            self.tokens.pop(0)
+            self.tokens.popleft()
             absent = self.key()
             return lambda labels: absent not in labels
         key = self.key()
@@ -115,23 +116,23 @@ class _Labels:
             case "" | ",":
                 return lambda labels: key in labels
             case "=" | "==":
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 wanted = self.value()
                 return lambda labels: labels.get(key) == wanted
             case "!=":
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 unwanted = self.value()
                 return lambda labels: labels.get(key) != unwanted
             case "in":
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 chosen = self.values()
                 return lambda labels: labels.get(key) in chosen
             case "notin":
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 barred = self.values()
                 return lambda labels: labels.get(key) not in barred
             case ">" | "<" as operator:
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 return self.integer(key, operator)
         raise self.error(f"expected an operator after {key!r}, found {self.tokens[0]!r}")
 
@@ -149,7 +150,7 @@ class _Labels:
 
     def key(self) -> str:
         # "in" and "notin" are keywords only in the position of an operator, so they are valid label keys.
-        key = self.tokens.pop(0)
+        key = self.tokens.popleft()
         prefix, slash, name = key.rpartition("/")
         if (
             not _NAME.fullmatch(name)
@@ -162,20 +163,20 @@ class _Labels:
     def value(self) -> str:
         if self.tokens[0] in ("", ","):
             return ""
-        return self.label_value(self.tokens.pop(0))
+        return self.label_value(self.tokens.popleft())
 
     def values(self) -> frozenset[str]:
         self.expect("(")
         found, current = set[str](), ""
         while self.tokens[0] not in ("", ")"):
             if self.tokens[0] == ",":
-                self.tokens.pop(0)
+                self.tokens.popleft()
                 found.add(current)
                 current = ""
             elif current:
                 break
             else:
-                current = self.label_value(self.tokens.pop(0))
+                current = self.label_value(self.tokens.popleft())
         self.expect(")")
         return frozenset(found | {current})
 
@@ -187,7 +188,7 @@ class _Labels:
     def expect(self, token: str) -> None:
         if self.tokens[0] != token:
             raise self.error(f"expected {token!r}, found {self.tokens[0]!r}")
-        self.tokens.pop(0)
+        self.tokens.popleft()
 
     def error(self, reason: str) -> ValueError:
         return ValueError(f"label selector {self.text!r}: {reason}")

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from attrs import define, evolve, field, frozen
+from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from informer.core.arguments import require_number, require_seconds
@@ -19,8 +19,9 @@ from informer.core.functions import is_asynchronous
 from informer.core.log_fields import tolerate_clashes
 from informer.core.objects import KubeObject, is_recreated, same_content
 from informer.core.problems import Problem
-from informer.core.quarantined import Content, QuarantinedObject, same_for_handlers
+from informer.core.quarantined import QuarantinedObject, same_for_handlers
 from informer.core.resource import Resource
+from informer.degraded.kept_bytes import KeptBytes
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.listerwatcher.protocol import Item
 
@@ -69,8 +70,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             of them can delay the other objects by a further hundredth of the interval.
         max_entries: If more objects than this are quarantined at the end of a complete list, that list fails with
             `TooManyBadObjectsError`. None means no limit.
-        max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. Beyond it, the oldest
-            entries lose their JSON, and terminating objects lose theirs last.
+        max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. It includes outdated
+            entries that are still referenced, for example by a handler's backlog. Beyond the limit, those lose their
+            JSON first, then the oldest entries, and terminating objects last.
         logger: The name of the logger to write to.
         now: Returns the current time as an aware datetime, for `first_seen` and `last_seen`.
 
@@ -100,7 +102,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._entries: dict[str, QuarantinedObject] = {}
         self._recorded_at: dict[str, int] = {}
         self._count = 0
-        self._kept = _KeptBytes(max_bytes)
+        self._kept = KeptBytes(max_bytes)
         self._logger = logging.getLogger(logger)
         tolerate_clashes(self._logger)
         self._log = QuarantineLog(self._entries, self._logger, remind_every)
@@ -366,41 +368,3 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
     def _time(self) -> float:
         return asyncio.get_running_loop().time()
-
-
-@define
-class _KeptBytes:
-    """Limits the total size of the JSON that quarantine entries keep.
-
-    A finalizer needs the JSON of an invalid object, but thousands of invalid objects must not exhaust the memory.
-    Over the limit, the oldest JSON is dropped first, and that of terminating objects is dropped last.
-
-    Attributes:
-        limit: The maximum total size in bytes.
-    """
-
-    limit: int
-    _total: int = field(default=0, init=False)
-    # Two dicts by key, each in order of age: index False has the objects that are not terminating, and index True those
-    # that are.
-    _contents: tuple[dict[str, Content], dict[str, Content]] = field(factory=lambda: ({}, {}), init=False)
-
-    def keep(self, entry: QuarantinedObject) -> None:
-        """Account for an entry's JSON in place of its key's previous JSON, then drop the oldest JSON until the total
-        fits.
-        """
-        self.release(entry.key)
-        if entry.content.raw is None:
-            return
-        self._contents[entry.terminating][entry.key] = entry.content
-        self._total += len(entry.content.raw)
-        while self._total > self.limit:
-            key, oldest = next(iter((self._contents[False] or self._contents[True]).items()))
-            self.release(key)
-            oldest.raw = None  # `Content` is shared, so this also frees the bytes for caches that hold the entry
-
-    def release(self, key: str) -> None:
-        """Stop accounting for a key's JSON. The bytes stay available to any caller that still holds the entry."""
-        for contents in self._contents:
-            if (content := contents.pop(key, None)) is not None:
-                self._total -= len(content.raw or b"")

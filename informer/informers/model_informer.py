@@ -36,7 +36,7 @@ class ModelInformer(SharedInformer[Any]):
     ) -> None:
         super().__init__(source, options=options)
         self.reader = reader
-        self._lister = _Instances(self.resource, self._caches, self._origin.namespace)
+        self._lister = _Instances(self.resource, self._caches, self._origin.namespace, self._group)
         self._queue_type = _InstanceQueue
 
     def add_index(self, name: str, values: Callable[[Any], Iterable[str]], /) -> Index[Any]:

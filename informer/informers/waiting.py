@@ -134,7 +134,7 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float) ->
     wanted = int(resource_version)
     try:
         async with portable(asyncio.timeout(timeout)):
-            await scope.cache.wait(lambda: scope.cache.ended or scope.cache.reached(wanted))
+            await scope.cache.wait_for_version(wanted)
     except TimeoutError:
         here = f"{scope.name} is at version {scope.cache.version or 'none'}"
         raise TimeoutError(

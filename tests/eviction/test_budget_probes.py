@@ -133,4 +133,4 @@ def test_an_accepted_eviction_corrects_the_cached_status(world, allowed, evicted
     world.index.set(budget(allowed=allowed))
     world.block("n2", SECOND)
     respond(world, evicted, None)
-    assert (world.index._budgets["default"]["web"].headroom, world.take_woken()) == (headroom, woken)
+    assert (world.index._budgets["default", "web"].headroom, world.take_woken()) == (headroom, woken)

@@ -131,4 +131,4 @@ def test_index_agrees_with_a_full_scan(changes: list[tuple[str, bool, object]], 
     assert budgets.selecting(PodRef(name="p", namespace="b", uid="u", labels=labels)) == []
     for name in current:
         budgets.remove(("a", name))
-    assert budgets._index == {}
+    assert budgets._table._index == {}

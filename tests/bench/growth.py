@@ -1,0 +1,97 @@
+"""`python -m tests.bench.growth [JOB ...]`: the cost of each job at its usual size and at ten times that.
+
+A ratio of 10 is linear growth, and 100 is quadratic. A job that is stopped by a limit has a ratio near 1.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import logging
+import time
+import tracemalloc
+from typing import NamedTuple
+
+from informer.testing import run
+from tests.bench import growth_cases as jobs
+
+
+class CpuTime:
+    """Measures the CPU time of a block, without the garbage collector, whose pauses depend on the whole process."""
+
+    unit = "ms"
+    value = 0.0
+
+    def __enter__(self) -> None:
+        gc.disable()
+        self._began = time.process_time()
+
+    def __exit__(self, *_: object) -> None:
+        self.value = (time.process_time() - self._began) * 1e3
+        gc.enable()
+
+
+class PeakMemory:
+    """Measures the most memory that a block has allocated at any time."""
+
+    unit = "MB"
+    value = 0.0
+
+    def __enter__(self) -> None:
+        tracemalloc.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.value = tracemalloc.get_traced_memory()[1] / 1e6
+        tracemalloc.stop()
+
+
+class Case(NamedTuple):
+    job: jobs.Job
+    usual_size: int
+    meter: type[CpuTime | PeakMemory] = CpuTime
+
+    def cost(self, size: int) -> float:
+        meter = self.meter()
+        run(self.job(size, meter))
+        return meter.value
+
+
+CASES = {
+    case.job.__name__: case
+    for case in (
+        Case(jobs.deleted_invalid_objects, 100, PeakMemory),
+        Case(jobs.json_documents, 20_000),
+        Case(jobs.yaml_fraction, 100_000, PeakMemory),
+        Case(jobs.updates_of_one_label, 20, PeakMemory),
+        Case(jobs.waits_for_versions, 200),
+        Case(jobs.withheld_by_namespace, 200),
+        Case(jobs.index_lookups, 50),
+        Case(jobs.health_of_namespaces, 50),
+        Case(jobs.selector_values, 5_000),
+        Case(jobs.pdb_selector_values, 500),
+        Case(jobs.errors_of_failed_nodes, 200),
+        Case(jobs.pdb_verdicts, 100),
+        Case(jobs.pdbs_that_open, 100),
+    )
+}
+
+
+def line(name: str, usual_size: int) -> str:
+    """Measure one job, and return its line of the table."""
+    case = CASES[name]
+    case.cost(usual_size)  # the first run also imports modules and fills caches
+    usual, tenfold = case.cost(usual_size), case.cost(10 * usual_size)
+    unit = case.meter.unit
+    return f"{name:<28}{usual_size:>10,}{usual:>10.2f} {unit}{tenfold:>10.2f} {unit}{tenfold / max(usual, 1e-6):>8.1f}"
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(prog="python -m tests.bench.growth", description=__doc__)
+    parser.add_argument("jobs", nargs="*", metavar="JOB", help=f"default: all of {', '.join(CASES)}")
+    names = parser.parse_args().jobs or CASES
+    if unknown := set(names) - CASES.keys():
+        parser.error(f"no such job: {', '.join(sorted(unknown))}")
+    logging.disable()
+    print(f"{'job':<28}{'size':>10}{'usual':>13}{'ten times':>13}{'ratio':>8}")
+    for job in names:
+        print(line(job, CASES[job].usual_size), flush=True)

@@ -1,0 +1,193 @@
+"""Jobs whose cost must grow no faster than their size. `growth.py` times them, and tests count their operations.
+
+A job takes its size and a context manager. It prepares its input, and does the work to be measured inside the block.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from typing import Any, TypeAlias
+
+from eviction import BudgetIndex, EvictionThrottle, PassResults, PodRef, Refusal, RefusalKind
+from informer import DegradedListerWatcher, InformerOptions, KubeObject, Quarantine, SharedInformer, checks
+from informer.codec import kube_yaml, metadata
+from informer.core.selectors import compile_label_selector
+from informer.informers.scope import PerNamespace
+from informer.testing import FakeListerWatcher
+from informer.testing.eviction import budget
+from tests.support import WIDGETS
+
+Meter: TypeAlias = AbstractContextManager[object]
+Job: TypeAlias = Callable[[int, Meter], Awaitable[None]]
+
+INVALID = {"timeout": "1"}
+
+
+def checked(source: FakeListerWatcher, **limits: Any) -> DegradedListerWatcher[KubeObject]:
+    return DegradedListerWatcher(source, checks=[checks.duration("spec.timeout")], quarantine=Quarantine(**limits))
+
+
+def per_namespace(sources: dict[str, FakeListerWatcher]) -> SharedInformer[KubeObject]:
+    """Return an informer that watches a list of namespaces, each with its own source."""
+    options = InformerOptions(registry=None)
+    return SharedInformer(PerNamespace([*sources], lambda name: checked(sources[name]), lambda _: options))
+
+
+def one_object_each(namespaces: int, spec: object = None) -> dict[str, FakeListerWatcher]:
+    sources = {f"team-{number}": FakeListerWatcher(WIDGETS) for number in range(namespaces)}
+    for namespace, source in sources.items():
+        source.create("a", spec, namespace=namespace)
+    return sources
+
+
+# ---------------------------------------------------------------- memory
+
+
+async def deleted_invalid_objects(size: int, meter: Meter) -> None:
+    """Create and delete invalid objects of 20 kB behind a consumer that is stuck."""
+    source = FakeListerWatcher(WIDGETS)
+    options = InformerOptions(max_backlog=50)
+    async with SharedInformer(checked(source, max_bytes=200_000), options=options) as informer, informer.changes():
+        await informer.wait_for_sync()
+        with meter:
+            for number in range(size):
+                source.create(f"w{number}", INVALID | {"data": "x" * 20_000})
+                await asyncio.sleep(0.01)
+                source.delete(f"w{number}")
+                await asyncio.sleep(0.01)
+                source.cluster.compact()  # the fake's history would count too
+
+
+async def updates_of_one_label(size: int, meter: Meter) -> None:
+    """Read the updates of an object with 2,000 labels."""
+    labels = {f"example.test/label-{number}": "value" for number in range(2000)}
+    raw = json.dumps({"metadata": {"name": "a", "labels": labels | {"round": "ROUND"}}}).encode()
+    with meter:
+        for number in range(size):
+            assert metadata.read_head(raw.replace(b"ROUND", b"%d-%d" % (size, number)))
+
+
+async def yaml_fraction(size: int, meter: Meter) -> None:
+    """Load a YAML scalar that is a dot followed by digits."""
+    text = f"x: .{'1' * size}"
+    with meter:
+        assert kube_yaml.load(text) == {"x": 1 / 9}
+
+
+# ---------------------------------------------------------------- time
+
+
+async def json_documents(size: int, meter: Meter) -> None:
+    """Load a kubeconfig that consists of empty JSON objects."""
+    with meter:
+        assert len(kube_yaml.load_all("{}" * size)) == size
+
+
+async def waits_for_versions(size: int, meter: Meter) -> None:
+    """Wait concurrently for each of the next versions, while they arrive."""
+    source = FakeListerWatcher(WIDGETS)
+    first = int(source.create("a").resource_version) + 1
+    async with SharedInformer(source) as informer:
+        await informer.wait_for_sync()
+        with meter:
+            async with asyncio.TaskGroup() as waits:
+                for version in range(first, first + size):
+                    waits.create_task(informer.wait_for_version(str(version), timeout=60))
+                await asyncio.sleep(1)
+                for number in range(size):
+                    source.create(f"w{number}")
+
+
+async def withheld_by_namespace(size: int, meter: Meter) -> None:
+    """Read the quarantined object of each namespace from a cluster-wide informer."""
+    source = FakeListerWatcher(WIDGETS)
+    for number in range(size):
+        source.create("a", INVALID, namespace=f"team-{number}")
+    async with SharedInformer(checked(source)) as informer:
+        await informer.wait_for_sync()
+        with meter:
+            for number in range(size):
+                assert len(informer.lister.withheld(namespace=f"team-{number}")) == 1
+
+
+async def index_lookups(size: int, meter: Meter) -> None:
+    """Look up the object of each namespace in an index, with one watch per namespace."""
+    sources = one_object_each(size)
+    async with per_namespace(sources) as informer:
+        informer.add_index("key", lambda obj: [obj.key])
+        await informer.wait_for_sync()
+        with meter:
+            for namespace in sources:
+                assert len(informer.lister.by_index("key", f"{namespace}/a")) == 1
+
+
+async def health_of_namespaces(size: int, meter: Meter) -> None:
+    """Read the health of an informer whose namespaces each have only an invalid object."""
+    async with per_namespace(one_object_each(size, INVALID)) as informer:
+        await informer.wait_for_sync()
+        with meter:
+            assert informer.health.all_withheld
+
+
+async def selector_values(size: int, meter: Meter) -> None:
+    """Compile a label selector with a set of values, and test each of them."""
+    values = [f"v{number}" for number in range(size)]
+    with meter:
+        matches = compile_label_selector.__wrapped__(f"app in ({','.join(values)})")
+        assert all(matches({"app": value}) for value in values)
+
+
+async def pdb_selector_values(size: int, meter: Meter) -> None:
+    """Get a verdict for each value in the set of a PDB's selector."""
+    apps = [f"app-{number}" for number in range(size)]
+    pdb = budget("all", {}, allowed=0)
+    pdb["spec"]["selector"] = {"matchExpressions": [{"key": "app", "operator": "In", "values": apps}]}
+    index = BudgetIndex(EvictionThrottle(), wake=print)
+    with meter:
+        index.set(pdb)
+        assert all(index.verdict(pod_of(app)) == "blocked" for app in apps)
+
+
+async def errors_of_failed_nodes(size: int, meter: Meter) -> None:
+    """Read the error of each node as soon as it has failed."""
+    results = PassResults()
+    with meter:
+        for node in range(size):
+            with results.collect(node):
+                raise LookupError(node)
+            assert results.errors[node].args == (node,)
+
+
+def pod_of(app: str) -> PodRef:
+    return PodRef(name=app, namespace="default", uid=app, labels={"app": app}, phase="Running", ready=True)
+
+
+async def pdb_verdicts(size: int, meter: Meter) -> None:
+    """Get a verdict for one pod of each PDB in a namespace."""
+    apps = [f"app-{number}" for number in range(size)]
+    index = BudgetIndex(EvictionThrottle(), wake=print)
+    for app in apps:
+        index.set(budget(app, {"app": app}, allowed=0))
+    with meter:
+        assert all(index.verdict(pod_of(app)) == "blocked" for app in apps)
+
+
+async def pdbs_that_open(size: int, meter: Meter) -> None:
+    """Let each PDB in a namespace allow a disruption for its waiting node, which then finishes."""
+    apps = [f"app-{number}" for number in range(size)]
+    throttle, woken = EvictionThrottle(), list[Any]()
+    index = BudgetIndex(throttle, wake=woken.append)
+    for app in apps:
+        index.set(budget(app, {"app": app}, allowed=0))
+        with throttle.acquire(app) as permit:  # type: ignore[union-attr]
+            permit.refused(Refusal(RefusalKind.BUDGET, "blocked"))
+        index.waiting(app, pod_of(app))
+    with meter:
+        for app in apps:
+            index.set(budget(app, {"app": app}, allowed=1))
+        for app in apps:
+            index._pass_on(app, [])
+    assert woken == apps

@@ -1,0 +1,133 @@
+"""Work and memory grow no faster than the job. The tests count executed lines and bytes, and never time."""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+from collections.abc import Iterator
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from informer import load_manifests
+from informer.codec import kube_yaml, metadata
+from tests.bench import growth_cases as jobs
+from tests.bench.growth import PeakMemory
+
+
+@pytest.fixture(autouse=True)
+def _no_logs() -> Iterator[None]:
+    """Disable logging, because pytest would keep every record in memory."""
+    logging.disable()
+    yield
+    logging.disable(logging.NOTSET)
+
+
+class Lines:
+    """Counts the lines of Python that a block executes. Each iteration of a loop or comprehension counts."""
+
+    value = 0
+
+    def __enter__(self) -> None:
+        self._before = sys.gettrace()
+        sys.settrace(self._count)
+
+    def __exit__(self, *_: object) -> None:
+        sys.settrace(self._before)
+
+    def _count(self, *_: object) -> Any:
+        self.value += 1
+        return self._count
+
+
+async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
+    await job(size, meter)
+    return meter.value
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        jobs.waits_for_versions,
+        jobs.withheld_by_namespace,
+        jobs.index_lookups,
+        jobs.health_of_namespaces,
+        jobs.errors_of_failed_nodes,
+        jobs.pdb_verdicts,
+        jobs.pdbs_that_open,
+    ],
+)
+async def test_work_is_linear(job: jobs.Job) -> None:
+    """When a job is ten times as large, it should execute at most eleven times as many lines."""
+    await cost(job, 10, Lines())  # the first run also imports modules and fills caches
+    small, large = await cost(job, 10, Lines()), await cost(job, 100, Lines())
+    assert 0 < large <= 11 * small
+
+
+async def test_pdb_selector_does_not_search_its_values() -> None:
+    """When a PDB's selector has a set of 1,000 values, a verdict should not compare the pod's label with each."""
+    comparisons = []
+
+    class Label(str):
+        __slots__ = ()
+        __hash__ = str.__hash__
+
+        def __eq__(self, other: object) -> bool:
+            comparisons.append(other)
+            return super().__eq__(other)
+
+    pod_of = jobs.pod_of
+    with mock.patch.object(jobs, "pod_of", lambda app: pod_of(Label(app))):
+        await jobs.pdb_selector_values(1000, Lines())
+    assert 1000 <= len(comparisons) <= 5000
+
+
+async def test_memory_behind_a_stuck_consumer_is_bounded() -> None:
+    """When 6 MB of invalid objects are created and deleted behind a stuck consumer, the informer should keep little
+    more than `max_bytes`, which is 0.2 MB.
+    """
+    assert await cost(jobs.deleted_invalid_objects, 300, PeakMemory()) < 1
+
+
+async def test_large_label_sets_are_not_kept() -> None:
+    """When one of an object's 2,000 labels keeps changing, the earlier sets of labels should be freed."""
+    assert await cost(jobs.updates_of_one_label, 20, PeakMemory()) < 1
+
+
+def test_shared_label_sets_are_limited_in_bytes() -> None:
+    """When objects have 4 MB of different small label sets, at most 1 MiB of them should be kept for sharing, and equal
+    sets should still be shared.
+    """
+    for number in range(1000):
+        raw = b'{"metadata":{"labels":{"a":"%4000d"}}}' % number
+        first, second = metadata.read_head(raw), metadata.read_head(raw)
+        assert first is not None
+        assert second is not None
+        assert first.labels is second.labels
+    assert sum(map(len, metadata._label_sets)) <= 1 << 20
+
+
+def test_json_documents_are_read_without_copying_the_rest() -> None:
+    """When a file has 1,000 JSON documents, the parser should get one string for all of them, and no copies."""
+    with mock.patch.object(
+        json.JSONDecoder, "raw_decode", autospec=True, side_effect=json.JSONDecoder.raw_decode
+    ) as spy:
+        assert kube_yaml.load_all("{} " * 1000) == [{}] * 1000
+    texts = {id(call.args[1]): call.args[1] for call in spy.call_args_list}
+    assert sum(map(len, texts.values())) == 3000
+
+
+@pytest.mark.parametrize("load", [kube_yaml.load, load_manifests])
+def test_long_fraction_takes_as_much_memory_as_a_word(load: Any) -> None:
+    """When a YAML scalar is a dot and 200,000 digits, loading it should take at most twice the memory of a word."""
+
+    def peak(first: str) -> float:
+        text, meter = f"apiVersion: v1\nkind: A\nx: {first}{'1' * 200_000}", PeakMemory()
+        with meter:
+            load(text)
+        return meter.value
+
+    peak("a")
+    assert peak(".") <= 2 * peak("a")
