@@ -97,7 +97,7 @@ class Controller(Runner, Generic[M]):
         self._finalizer = ""
         self._formerly: frozenset[str] = frozenset()
         self._finalize: Finalize[M] | None = None
-        self._unselected = Unselected(name, informer, self.add)
+        self._unselected = Unselected(informer, self.add)
         self._on_deleted: Callable[[M], object] | None = None
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
@@ -167,7 +167,7 @@ class Controller(Runner, Generic[M]):
         return self
 
     def finalizer(
-        self, name: str, finalize: Finalize[M], /, *, unselected: bool = False, formerly: Iterable[str] = ()
+        self, name: str, finalize: Finalize[M], /, *, unselected: bool | None = None, formerly: Iterable[str] = ()
     ) -> Self:
         """Add a finalizer to each object, and call `finalize` to clean up when the object is being deleted.
 
@@ -180,9 +180,10 @@ class Controller(Runner, Generic[M]):
         Args:
             name: The finalizer's name, qualified with a domain of yours, such as `websites.example.test/dns`.
             finalize: A coroutine function with the same arguments, results and retries as the reconcile function.
-            unselected: Also finalize objects that no longer match the informer's selectors, which would otherwise be
-                stuck in Terminating. Do not enable this if several installations share the finalizer's name, because
-                each would finalize the others' objects. It costs one metadata-only list at startup, and one extra
+            unselected: Whether to also finalize objects that no longer match the informer's selectors. This is required
+                if the informer has a selector. With False, such an object is stuck in Terminating unless another
+                installation selects it. Do not pass True if several installations share the finalizer's name, because
+                each would finalize the others' objects. True costs one metadata-only list at startup, and one extra
                 watch for as long as such objects exist. Objects outside the informer's namespaces or shard are still
                 ignored. If the informer selects the pods of one node, the pods of other nodes are ignored too.
             formerly: Earlier names of this finalizer, such as kopf's. They are replaced with `name` on existing
@@ -196,7 +197,8 @@ class Controller(Runner, Generic[M]):
         Raises:
             ValueError: `name` has no domain, `formerly` contains one of the garbage collector's finalizers, or the
                 controller already has a finalizer.
-            TypeError: `formerly` is a single string, or contains something other than strings.
+            TypeError: `formerly` is a single string, or contains something other than strings. Or the informer has a
+                selector, and `unselected` is missing.
         """
         require_member("name", name, "__contains__", "a string")
         if "/" not in name:
@@ -214,8 +216,15 @@ class Controller(Runner, Generic[M]):
             raise ValueError(
                 f"the finalizer {min(reserved)!r} belongs to the Kubernetes garbage collector; remove it from formerly="
             )
+        if unselected is None and self.informer.unselected:
+            raise TypeError(
+                f"finalizer() requires unselected=, because the informer of {self.informer.name} has a selector and an"
+                " object can stop matching it. Pass unselected=True to finalize such objects too, or unselected=False"
+                " if another installation with the same finalizer name selects them"
+            )
         self._finalizer, self._formerly, self._finalize = name, former, finalize
-        self._unselected.finalizers, self._unselected.finalizes = former | {name}, unselected
+        if unselected:
+            self._unselected.finalizers = former | {name}
         if self.started:
             for key in self._all_keys():
                 super().add(key)
@@ -298,7 +307,7 @@ class Controller(Runner, Generic[M]):
         `Unselected`.
         """
         try:
-            obj = await self._unselected.read(item.key, writer.events)
+            obj = await self._unselected.read(item.key)
         except InformerError as error:
             queue.done(item, error)
             _log.warning("controller %s: cannot tell if %s still has the finalizer: %s", self.name, item.key, error)

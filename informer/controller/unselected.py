@@ -7,7 +7,6 @@ the controller does not notice, and the object is stuck in Terminating.
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +16,6 @@ from attrs import Factory, define, field
 
 from informer.cache.backoff import Limiter
 from informer.cache.reflector import Reflector
-from informer.controller.writes.events import UNSELECTED, EventRecorder
 from informer.core.changes import Removed
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -28,8 +26,6 @@ from informer.informers.scope import Scope
 from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Withheld
 
-_log = logging.getLogger("informer.controller")
-
 _POLL_SECONDS = 5.0
 """The interval between checks for namespaces that were added to or removed from the informer."""
 
@@ -39,19 +35,15 @@ class Unselected:
     """Tracks the keys of objects that may be unselected, and checks them against the API server.
 
     Attributes:
-        controller: The controller's name.
         informer: The controller's informer.
         add: Adds a key to the controller's work queue.
-        finalizers: The finalizer's current and former names. It is empty if the controller has no finalizer.
-        finalizes: Whether unselected objects are watched and finalized. Otherwise each one only gets a warning.
+        finalizers: The finalizer's current and former names. It is empty unless the finalizer has `unselected=True`.
         suspects: The UID for each key that the controller must `read` from the server if it is not in the cache.
     """
 
-    controller: str
     informer: SharedInformer[Any]
     add: Callable[[str], None]
     finalizers: frozenset[str] = frozenset()
-    finalizes: bool = False
     suspects: dict[str, str] = field(factory=dict, init=False)
     _finalized: dict[str, str] = field(factory=dict, init=False)
     _trackers: dict[Scope[KubeObject], _Tracker] = field(factory=dict, init=False)
@@ -74,10 +66,10 @@ class Unselected:
         """
         if self.suspects.get(obj.key) == obj.uid:
             del self.suspects[obj.key]
-        elif self.informer.unselected:
+        elif self.finalizers and self.informer.unselected:
             self._finalized[obj.key] = obj.uid
 
-    async def read(self, key: str, events: EventRecorder) -> KubeObject | QuarantinedObject | None:
+    async def read(self, key: str) -> KubeObject | QuarantinedObject | None:
         """Fetch the object of a key in `suspects`. Return it if it must be finalized now, and otherwise None.
 
         Raises:
@@ -98,26 +90,12 @@ class Unselected:
         obj = next(map(_object, page.items), None)
         if obj is None or self.finalizers.isdisjoint(obj.metadata.finalizers) or not scope.wanted_by:
             return None
-        if not self.finalizes:
-            if obj.uid == uid and not scope.selects(namespace, obj.metadata.labels, uid):
-                self._warn(obj, events)
-            return None
         if obj.metadata.deletion_timestamp is None:
             if tracker := self._trackers.get(scope):
                 tracker.wake()
             return None
         self.suspects[key] = obj.uid  # The object remains a suspect until it has been finalized.
         return obj
-
-    def _warn(self, obj: KubeObject | QuarantinedObject, events: EventRecorder) -> None:
-        finalizer = min(self.finalizers.intersection(obj.metadata.finalizers))
-        text = (
-            f"{obj.key} is no longer selected by {self.informer.name}, but still has the finalizer {finalizer}."
-            " It will hang when it is deleted, unless another installation selects it now."
-            " To finalize such objects, pass unselected=True to finalizer()"
-        )
-        _log.warning("controller %s: %s", self.controller, text, extra={"controller": self.controller, "key": obj.key})
-        events.record(self.informer.resource, obj, UNSELECTED, text, warning=True)
 
     async def run(self) -> None:
         """Run a `_Tracker` for each synced scope if unselected objects are to be finalized. This runs until it is
@@ -127,7 +105,7 @@ class Unselected:
         async with TaskGroup() as tasks:
             while self.informer.unselected:
                 for namespace, scope in self.informer.scopes.items():
-                    if self.finalizes and scope.cache.synced and scope not in running:
+                    if self.finalizers and scope.cache.synced and scope not in running:
                         tracker = self._trackers[scope] = _Tracker(self, scope)
                         running[scope] = tasks.create_task(tracker.run(namespace), name=f"unselected {scope.name}")
                 for scope in [scope for scope in running if not scope.wanted_by]:

@@ -13,6 +13,7 @@ from informer.core.arguments import describe_argument
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem, is_known_bad
+from informer.degraded.identity import with_identity_of
 from informer.models import decode_errors
 from informer.models.reader import UnfitError
 
@@ -73,7 +74,7 @@ class Validator:
         value: object = obj
         if decode is not None:
             try:
-                value = decode(obj)
+                value = with_identity_of(obj, decode(obj))
             except MemoryError:
                 raise
             except UnfitError as error:

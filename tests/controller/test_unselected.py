@@ -14,7 +14,7 @@ from informer import KubeObject, QuarantinedObject, Resource, Shard, SharedInfor
 from informer.controller import Context, RetryError
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.managing import Calls, managing, named
-from tests.controller.operating import EVENTS, WEBSITES
+from tests.controller.operating import WEBSITES
 
 FINALIZER = "example.test/dns"
 PODS = Resource("", "v1", "pods", kind="Pod")
@@ -39,27 +39,29 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
     server.patch(WEBSITES, name, {"metadata": {"labels": {"ours": value}, **more}}, namespace="a")
 
 
-async def test_object_that_leaves_the_selector_with_a_finalizer_causes_a_warning(
-    server: FakeApiServer, caplog: pytest.LogCaptureFixture
-) -> None:
-    """When an object stops matching a controller's label selector but still has that controller's finalizer, the
-    controller should warn once, because by default it will not finalize that object.
-    """
-    for name in ("w", "freed", "deleted"):
+@pytest.mark.parametrize("selector", [{"label_selector": "ours"}, {"field_selector": "status.phase=Running"}])
+async def test_finalizer_with_a_selector_requires_a_choice(server: FakeApiServer, selector: Any) -> None:
+    """When an object can stop matching the informer's selector, `finalizer` should raise unless it has `unselected=`."""
+    server.add_resource(PODS)
+    async with managing(server.api_client()) as manager:
+        controller = manager.controller(manager.factory.informer(PODS, **selector), Calls())
+        with pytest.raises(TypeError, match="unselected=True .* or unselected=False"):
+            controller.finalizer(FINALIZER, Calls())
+        controller.finalizer(FINALIZER, Calls(), unselected=False)
+
+
+async def test_object_that_leaves_the_selector_is_left_to_another_installation(server: FakeApiServer) -> None:
+    """When a finalizer has `unselected=False`, it should neither read nor finalize an object that has left the selector."""
+    for name in ("w", "deleted"):
         create(server, name)
     calls = Calls()
     async with finalizing(server, calls, unselected=False):
         label(server, None)
-        label(server, None, "freed", finalizers=None)
         server.delete(WEBSITES, "deleted", namespace="a")
         await asyncio.sleep(5)
         server.delete(WEBSITES, "w", namespace="a")
         await asyncio.sleep(60)
-    assert calls == ["a/deleted"]
-    assert caplog.text.count("unselected=True") == 1
-    (event,) = server.objects(EVENTS)
-    assert event["involvedObject"]["name"] == "w"
-    assert "unselected=True" in event["message"]
+    assert (calls, len(server.lists(WEBSITES))) == (["a/deleted"], 1)
 
 
 async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:

@@ -123,9 +123,7 @@ async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> N
         await until(lambda: f"{late}/c" in runs)
 
 
-async def test_finalizing_objects_outside_the_label_selector_is_opt_in(
-    core: Cluster, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_finalizing_objects_outside_the_label_selector_is_opt_in(core: Cluster) -> None:
     """When an object stops matching the informer's label selector and is later deleted, the controller should still run
     its finalizer, provided that the user opted in to this with `finalizer(..., unselected=True)`.
     """
@@ -141,7 +139,7 @@ async def test_finalizing_objects_outside_the_label_selector_is_opt_in(
             manager.controller(informer, runs).finalizer(FINALIZER, finalized, unselected=unselected)
             await until(lambda: runs)
             await core.patch(CONFIG_MAPS, name, {"metadata": {"labels": None}}, namespace=namespace)
-            await until(lambda: not informer.size and "unselected=True" in caplog.text)
+            await until(lambda: not informer.size)
             assert not finalized
             if unselected:
                 await core.kubectl(
@@ -151,4 +149,3 @@ async def test_finalizing_objects_outside_the_label_selector_is_opt_in(
     await operate("before", unselected=False)
     await operate("after", unselected=True)
     assert {*finalized} == {f"{namespace}/before", f"{namespace}/after"}
-    assert caplog.text.count("unselected=True") == 1

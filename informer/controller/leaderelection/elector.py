@@ -106,7 +106,8 @@ class LeaderElector:
             unless the client has a custom session, or uses truststore and does not come from `informer.connect`.
         name: The name of the Lease. All candidates must use the same name, and nothing else may use it.
         namespace: The namespace of the Lease. The default is the pod's namespace, or `default` outside a cluster.
-            A kubeconfig's namespace is ignored, with a warning if the client comes from `informer.connect`.
+            It is required outside a cluster if the client comes from `informer.connect`, and its kubeconfig names
+            another namespace.
         identity: This process's `holderIdentity`. The default is the host name with a random suffix.
         lease_duration: The number of whole seconds that a standby waits after the last renewal that it saw.
         renew_deadline: The number of seconds after the last renewal at which the leader gives up.
@@ -117,7 +118,8 @@ class LeaderElector:
 
     Raises:
         ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`,
-            `lease_duration` is not a whole number, the name or namespace is invalid, or the identity is empty.
+            `lease_duration` is not a whole number, the name or namespace is invalid, the identity is empty, or a
+            required `namespace` is missing.
         TypeError: The client is not asynchronous.
     """
 
@@ -162,7 +164,7 @@ class LeaderElector:
         self._on_reconnect: Callable[[], object] = lambda: None
         self._gives_way: Callable[[], bool] = lambda: False
         if not namespace and not _pod_namespace():
-            _warn_of_ignored_namespace(self._api, name)
+            _require_unambiguous_namespace(self._api, name)
 
     def __repr__(self) -> str:
         return f"LeaderElector({self._namespace}/{self._name}, identity={self.identity!r})"
@@ -498,16 +500,15 @@ def _pod_namespace() -> str:
         return ""
 
 
-def _warn_of_ignored_namespace(api: CallsApi, name: str) -> None:
-    """Warn if the kubeconfig names a namespace other than `default`, where a deployed replica may have its own Lease.
+def _require_unambiguous_namespace(api: CallsApi, name: str) -> None:
+    """Raise if the kubeconfig names a namespace other than `default`, where a deployed replica may have its own Lease.
 
     The Lease cannot follow the kubeconfig, because replicas of earlier releases would keep competing in `default`.
     """
     namespace = getattr(current_client(api), "namespace", None)  # Only the library's own clients know it.
     if isinstance(namespace, str) and namespace not in {"", "default"}:
-        _log.warning(
-            "the lease default/%s is not in the kubeconfig's namespace %s, so a replica that is deployed there would be"
-            " a second leader. To choose the namespace, use a LeaderElector with namespace=",
-            name,
-            namespace,
+        raise ValueError(
+            f"the namespace of the Lease {name} is ambiguous: it would be 'default', but the kubeconfig names"
+            f" {namespace!r}, where a deployed replica would be a second leader. Choose one with"
+            f" LeaderElector(api, {name!r}, namespace=…), and give that to a Manager as leader_election="
         )

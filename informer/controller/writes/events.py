@@ -31,8 +31,6 @@ _log = logging.getLogger("informer.events")
 EVENTS = Resource("", "v1", "events", kind="Event")
 UNREADABLE = "Unreadable"
 """The `reason` of the Event about a quarantined object."""
-UNSELECTED = "Unselected"
-"""The `reason` of the Event about an object that has our finalizer but no longer matches the informer's selectors."""
 BURST = 25
 """How many Events of one type an object can get at once. It then gets one every `REFILL_SECONDS`, as in client-go."""
 REFILL_SECONDS = 300.0
@@ -133,7 +131,7 @@ class EventRecorder:
         """Take one token from an object's bucket. Return False if the bucket is empty."""
         # Routine Events can keep a bucket empty. So each type has its own, as in client-go, and so do the library's
         # warnings.
-        bucket = (uid, warning, reason in {UNREADABLE, UNSELECTED})
+        bucket = (uid, warning, reason == UNREADABLE)
         now = asyncio.get_running_loop().time()
         allowance = self._allowances.get(bucket) or _Allowance(BURST, now)
         allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)

@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from informer import Resource
+from informer import Resource, connect
 from informer.controller import LeaderElector, Leadership, Manager, NotLeaderError
 from informer.controller.leaderelection import elector as leaderelection
 from informer.testing import End, FakeApiServer, faults, match
@@ -712,12 +712,14 @@ async def test_defaults_are_a_unique_identity_and_the_pods_namespace(
 
 
 @pytest.mark.parametrize("lazy_api", [False, True])
-@pytest.mark.parametrize(("context", "pod", "warnings"), [("ops", "", 1), ("default", "", 0), ("ops", "default", 0)])
-async def test_ignored_kubeconfig_namespace_is_reported(
-    server, tmp_path, monkeypatch, caplog, lazy_api, context, pod, warnings
+@pytest.mark.parametrize(
+    ("context", "pod", "is_ambiguous"), [("ops", "", True), ("default", "", False), ("ops", "default", False)]
+)
+async def test_ambiguous_namespace_of_the_lease_is_rejected(
+    server, tmp_path, monkeypatch, lazy_api, context, pod, is_ambiguous
 ):
-    """When the Lease falls back to `default` outside a cluster although the kubeconfig names another namespace, it should
-    stay there and cause one warning. An explicit namespace should cause none.
+    """When the Lease would be in `default` outside a cluster although the kubeconfig names another namespace, the manager
+    should raise before it writes a Lease. Otherwise, the Lease should be in `default`.
     """
     kubeconfig = server.kubeconfig(tmp_path / "kubeconfig")
     config = json.loads(kubeconfig.read_text())
@@ -729,12 +731,17 @@ async def test_ignored_kubeconfig_namespace_is_reported(
         (tmp_path / "namespace").write_text(pod)
 
     manager = Manager("operator", leader_election=True, lazy_api=lazy_api, port=None, handle_signals=False)
+    if is_ambiguous:
+        with pytest.raises(ValueError, match=r"LeaderElector\(api, 'operator', namespace=…\)"):
+            await manager.start()
+        assert server.objects(LEASES) == []
+        async with connect() as api:
+            LeaderElector(api, "operator", namespace="default")
+        return
     await manager.start()
     await asyncio.sleep(10)
-    LeaderElector(manager.api, "operator", namespace="default")
     await manager.stop()
     assert [lease["metadata"]["namespace"] for lease in server.objects(LEASES)] == ["default"]
-    assert caplog.text.count("is not in the kubeconfig's namespace") == warnings
 
 
 # ---------------------------------------------------------------- the end of the process
