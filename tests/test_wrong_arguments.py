@@ -136,15 +136,6 @@ def test_disabled_throttle_accepts_an_unhashable_key():
     assert throttle.acquire({})
 
 
-async def test_listing_invalid_objects_does_not_type_check_the_namespace():
-    """When a caller asks an empty, cluster-wide informer for its invalid objects and passes `namespace=["shop"]`
-    instead of a string, the call should return an empty list, because that argument is not type-checked.
-    """
-    async with SharedInformer(testing.FakeListerWatcher(PODS)) as pods:
-        await pods.wait_for_sync()
-        assert pods.lister.withheld(namespace=["shop"]) == []
-
-
 async def test_delete_does_not_reject_a_non_string_uid_on_the_client_side(context):
     """When `context.delete` is given a `uid` that is JSON-serializable but not a string, it should not reject the value
     on the client side.

@@ -1,4 +1,4 @@
-"""Warns if a list has different objects with the same key, because a cache can hold only one of them."""
+"""Detects and logs that a list has different objects with the same key, because a cache can hold only one of them."""
 
 from __future__ import annotations
 
@@ -24,10 +24,12 @@ class DuplicateKeyWarning:
 
     _has_warned: bool = field(default=False, init=False)
 
-    def check(self, name: str, resource: Resource, earlier: Item[Any] | Withheld, later: Item[Any] | Withheld) -> None:
-        """Warn under the informer's name, unless the two items with one key are identical."""
-        if self._has_warned or _are_identical(earlier, later):
-            return
+    def check(self, name: str, resource: Resource, earlier: Item[Any] | Withheld, later: Item[Any] | Withheld) -> bool:
+        """Return whether `later` displaces a different object with its key. If so, warn under the informer's name."""
+        if _are_identical(earlier, later):
+            return False
+        if self._has_warned:
+            return True
         self._has_warned = True
         _log.warning(
             "%s: a list has different objects with the key %s, and only the last one is kept;"
@@ -36,6 +38,7 @@ class DuplicateKeyWarning:
             excerpt(repr(later.key), _LONGEST_KEY),
             extra={"resource": str(resource), "key": later.key},
         )
+        return True
 
 
 def _are_identical(one: Item[Any] | Withheld, other: Item[Any] | Withheld) -> bool:

@@ -67,7 +67,7 @@ class State(Generic[T]):
         namespaces: The valid objects, by namespace and then by key.
         quarantined_in: The quarantined objects, by namespace and then by key.
         indexes: The indexes, by name.
-        unidentifiable: The number of objects that had no usable key.
+        unidentifiable: The number of objects that had no usable key, or were displaced by another with the same key.
         moves: Counts the moves of objects between `items` and `quarantined`. If a reader in another thread finds a
             key in neither dict and this counter has changed meanwhile, the reader looks again. It also counts each
             new attempt to index an object for which an index function has failed.
@@ -98,12 +98,23 @@ class State(Generic[T]):
 
     def keys_have_namespaces(self) -> bool:
         """Return whether there are objects and their keys have namespaces, which those of a custom source may lack."""
-        if "" in self.namespaces:
-            return False
-        try:
-            return bool(self.namespaces) or "/" in next(iter(self.quarantined), "")
-        except RuntimeError:  # the event loop changed the dict between `iter` and `next`
-            return False
+        if self.namespaces:
+            return "" not in self.namespaces
+        return "/" in self._any_quarantined_key()
+
+    def keys_lack_namespaces(self) -> bool:
+        """Return whether there are objects and no key has a namespace, as for a cluster-scoped kind."""
+        if self.namespaces:
+            return "" in self.namespaces and len(self.namespaces) == 1
+        key = self._any_quarantined_key()
+        return bool(key) and "/" not in key
+
+    def _any_quarantined_key(self) -> str:
+        while True:
+            try:
+                return next(iter(self.quarantined), "")
+            except RuntimeError:  # the event loop changed the dict between `iter` and `next`
+                continue
 
     def put(self, item: Item[T]) -> None:
         """Store and index a valid object, replacing any previous object with its key."""

@@ -18,6 +18,7 @@ from informer.core.arguments import require_member
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     ErrorLog,
+    NotFollowedError,
     NotSyncedError,
 )
 from informer.core.objects import KubeObject
@@ -100,6 +101,8 @@ class Triggers:
                 try:
                     for key in _no_string(keys(obj)):
                         self._changed(key, change, states[-1])
+                except NotFollowedError:
+                    continue  # `keys` has read a namespace that is not watched, so it has no objects to reconcile
                 except Exception as error:  # noqa: BLE001 - the caller's function; the others go on
                     # `keys` may read another cache that has not synced yet. That is harmless before the controller
                     # starts, because it then enqueues every key. After the start, every key has to be enqueued again.

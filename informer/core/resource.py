@@ -69,6 +69,11 @@ def require_resource(value: object) -> None:
         )
 
 
+def is_namespace_name(name: str) -> bool:
+    """Return whether a namespace can have this name."""
+    return _LABEL.fullmatch(name) is not None
+
+
 def require_namespace(value: object) -> None:
     """Reject a value that cannot be the name of one namespace. None and `""` stand for all namespaces.
 
@@ -87,7 +92,7 @@ def require_namespace(value: object) -> None:
         raise TypeError(
             f"namespace must be the name of one namespace, or None for all, not {describe_argument(value)}; {several}"
         )
-    if value and not _LABEL.fullmatch(value):
+    if value and not is_namespace_name(value):
         raise ValueError(
             f"namespace {value!r:.200} is not a valid namespace name (at most 63 lower-case letters, digits and '-'),"
             f" and patterns are not supported; {several}"

@@ -11,6 +11,9 @@ from attrs import define, evolve, field, frozen
 State: TypeAlias = Literal["starting", "live", "stale", "failing", "stopped"]
 NOT_INSTALLED = "not-installed"
 """The placeholder `resourceVersion` of the empty list that stands in for an optional resource that is not installed."""
+IN_OTHER_VERSIONS = "in-other-versions"
+"""Replaces `NOT_INSTALLED` if the server serves the kind in other API versions, so that objects may exist."""
+NOT_SERVED = (NOT_INSTALLED, IN_OTHER_VERSIONS)
 _BEST_FIRST = ("live", "starting", "stale", "failing", "stopped")
 
 
@@ -31,7 +34,7 @@ class Health:
             `failing` if the latest request failed, if `all_withheld` is True, or if the quarantine has a `failure`.
             `failing` takes precedence over `starting` and `stale`.
         synced: True once the first complete list is in the cache. It stays True through outages.
-        complete: True if the cache has synced, no object is quarantined, and every object had a usable key.
+        complete: The same as `Lister.complete`.
         quarantined: The number of quarantined objects.
         seconds_since_contact: The time since the server last confirmed the cache with a list, an event, a bookmark
             or the clean end of a watch. Opening a watch also counts, unless the preceding watches delivered nothing.
@@ -71,8 +74,8 @@ def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, e
     """Merge the health of each namespace into that of their informer. The keyword arguments describe the whole
     informer.
     """
-    if not namespaces:  # every namespace was removed, so the empty cache is complete
-        return Health("stopped" if ended else "live", True, True, 0, 0.0, None, None, 0)
+    if not namespaces:  # every namespace was removed
+        return Health("stopped" if ended else "live", True, False, 0, 0.0, None, None, 0)
     name, worst = max(
         namespaces.items(), key=lambda one: (_BEST_FIRST.index(one[1].state), one[1].seconds_since_contact)
     )

@@ -12,6 +12,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
+from informer.cache.misses import Misses
 from informer.core.arguments import describe_argument, require_seconds
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
@@ -146,10 +147,14 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float) ->
 
 
 async def for_object(
-    scope: Scope[T], key: str, predicate: Callable[[T | None], object], timeout: float | None
+    scope: Scope[T],
+    key: str,
+    predicate: Callable[[T | None], object],
+    timeout: float | None,
+    misses: Misses | None = None,
 ) -> T | None:
     """Wait until `predicate` is true of the object with this key, or of None if it does not exist, and return that
-    value.
+    value. With `misses`, raise like a lister if the cache cannot tell whether the object exists.
     """
     require_seconds("timeout", timeout, optional=True)
     if scope.source.resource.namespaced != ("/" in key):
@@ -168,6 +173,8 @@ async def for_object(
         state = cache.state
         item = state.items.get(key)
         if cache.synced and key not in state.quarantined and item is not checked:
+            if item is None and misses is not None:
+                misses.require_absent(key, state)
             checked, value = item, None if item is None else item.object
             found = satisfies(predicate, value)
         return found or cache.ended

@@ -25,14 +25,3 @@ def origin_of(source: object) -> Origin:
     """Return the origin of a source, or an empty `Origin` if the source does not provide one."""
     origin = getattr(source, "_origin", None)
     return origin if isinstance(origin, Origin) else Origin()
-
-
-def is_built_in(source: object) -> bool:
-    """Return whether a source, and every source that it wraps, is of a class from this library.
-
-    A user's subclass or wrapper may inherit an origin, and still deliver objects from other namespaces.
-    """
-    if type(source).__module__.partition(".")[0] != __name__.partition(".")[0]:
-        return False
-    wrapped = getattr(source, "_source", None)
-    return wrapped is None or is_built_in(wrapped)

@@ -12,12 +12,12 @@ from typing import Any, TypeAlias
 
 from attrs import Factory, define, frozen
 
-from informer.core.arguments import require_member, require_string
+from informer.core.arguments import require_member
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.portable_timeout import portable
 from informer.core.resource import Resource, require_namespace
-from informer.core.selectors import compile_field_selector, compile_label_selector
+from informer.core.selectors import compile_field_selector, compile_label_selector, optional_selector
 from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.api_errors import StatusError
@@ -87,13 +87,11 @@ class FakeListerWatcher:
         now: Callable[[], datetime] = loop_now,
     ) -> None:
         require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
-        require_string("label_selector", label_selector or "")
-        require_string("field_selector", field_selector or "")
         require_namespace(namespace)
         self._resource = resource
         self._namespace = namespace or None
-        self._labels = compile_label_selector(label_selector or "")
-        self._fields = compile_field_selector(field_selector or "")
+        self._labels = compile_label_selector(optional_selector("label_selector", label_selector))
+        self._fields = compile_field_selector(optional_selector("field_selector", field_selector))
         self._bookmark_period = bookmark_period
         self.cluster = FakeCluster([resource], now=now) if cluster is None else cluster
         self.calls: builtins.list[Call] = []

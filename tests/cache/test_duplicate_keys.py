@@ -9,6 +9,7 @@ from informer import (
     Bookmark,
     DegradedListerWatcher,
     Deleted,
+    IncompleteError,
     InformerFactory,
     InformerOptions,
     ListWatch,
@@ -33,10 +34,11 @@ async def staying_open(*events):
 async def sync(source, **options):
     async with SharedInformer(source, options=InformerOptions(**options)) as informer:
         await informer.wait_for_sync(timeout=60)
+    return informer
 
 
-async def test_duplicate_key_is_logged_once(caplog):
-    """When every list of a `ListWatch` has duplicate keys, it should cache the last rows, and name the first key once."""
+async def test_duplicate_key_makes_the_cache_incomplete(caplog):
+    """When every list of a `ListWatch` has duplicate keys, it should be incomplete, and name the first key once."""
 
     async def list_rows(_options):
         rows = [{"name": name, "port": port} for port, name in enumerate("abab")]
@@ -48,7 +50,9 @@ async def test_duplicate_key_is_logged_once(caplog):
     async with SharedInformer(ListWatch(WIDGETS, list_rows, lambda _: staying_open(), metadata=metadata)) as informer:
         await informer.wait_for_sync(timeout=60)
         await informer.relist()
-        assert ([row["port"] for row in informer.lister.list()], informer.lister.complete) == ([2, 3], True)
+        assert ([row["port"] for row in informer.lister.list()], informer.lister.complete) == ([2, 3], False)
+        with pytest.raises(IncompleteError, match="2 objects have no usable, unique key"):
+            informer.lister.list(require_complete=True)
     (warning,) = warnings(caplog)
     assert "the key 'shop/a'" in warning
 
@@ -80,10 +84,10 @@ async def test_restarted_list_has_no_duplicates(caplog, status):
     ],
 )
 async def test_streaming_list_may_change_an_object(caplog, later, count):
-    """When a streaming list repeats a key, it should warn only about another UID that follows no deletion."""
+    """When a streaming list repeats a key, it should count only another UID that follows no deletion as lost."""
     events = staying_open(widget("a"), *later, Bookmark("100", initial_events_end=True))
-    await sync(Scripted(events=events), initial_list="stream")
-    assert len(warnings(caplog)) == count
+    informer = await sync(Scripted(events=events), initial_list="stream")
+    assert (len(warnings(caplog)), informer.lister.complete) == (count, not count)
 
 
 async def test_namespaces_share_one_warning(caplog):

@@ -614,4 +614,3 @@ async def test_complete_read_of_an_unwatched_namespace_raises(way: str) -> None:
         with pytest.raises(NotFollowedError, match="is followed in shop, and not in 'bank'"):
             informer.lister.list(namespace="bank", require_complete=True)
         assert [informer.lister.list(namespace=one, require_complete=True) for one in ("shop", "", None)] == [[]] * 3
-        assert way == "list" or informer.lister.list(namespace="bank") == []

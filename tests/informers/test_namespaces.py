@@ -324,7 +324,7 @@ async def test_adding_a_forbidden_namespace_keeps_readiness(server: FakeApiServe
     await asyncio.sleep(1)
     assert not adding.done()
     assert readiness(informer)[0] == 200
-    assert (informer.health.synced, informer.health.complete) == (True, True)
+    assert (informer.health.synced, informer.health.complete) == (True, False)
     assert informer.health.state == "failing"
     with pytest.raises(SyncError):
         await adding
@@ -701,7 +701,7 @@ async def test_wait_until_rejects_another_namespace(factory: InformerFactory) ->
     """When `informer.wait_until` is asked to wait for an object's deletion in an unwatched namespace, it should raise
     NotFollowedError instead of treating the uncached object as deleted.
     """
-    with pytest.raises(NotFollowedError, match="does not follow 'b'"):
+    with pytest.raises(NotFollowedError, match="and not in 'b'"):
         await factory.informer(WIDGETS, namespace="a").wait_until("b/b1", lambda obj: obj is None)
 
 

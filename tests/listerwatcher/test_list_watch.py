@@ -476,7 +476,11 @@ async def test_require_complete_raises_only_if_the_selector_matches_an_invalid_o
     """
     row = host(spec=object())
     row["metadata"]["labels"] = {"app": "web", "other": other_label}
-    async with SharedInformer(scripted(row)) as informer:
+
+    async def list_rows(_options):
+        return {"items": [row], "metadata": {"resourceVersion": "1"}}
+
+    async with SharedInformer(ListWatch(HOSTS, list_rows, Table().watch)) as informer:
         await informer.wait_for_sync(timeout=5)
         assert informer.lister.list(label_selector="app=db", require_complete=True) == []
         with pytest.raises(IncompleteError):
