@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
@@ -65,6 +66,16 @@ def bad(one: KubeObject, *problems: Problem) -> Withheld:
 
 def gone(one: KubeObject, version: int | str = 99, *, last: bool = True) -> Deleted[KubeObject]:
     return Deleted(one.key, one.uid, str(version), one if last else None)
+
+
+class Content:
+    """The `content` of an aiohttp response whose whole body has arrived."""
+
+    def __init__(self, body: bytes) -> None:
+        self._body = io.BytesIO(body)
+
+    async def read(self, most: int) -> bytes:
+        return self._body.read(most)
 
 
 def short(change: Change[KubeObject]) -> tuple[object, ...]:

@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 
 from informer import load_manifests
-from informer.codec import kube_yaml, metadata
+from informer.codec import brackets, kube_yaml, metadata
 from tests.bench import growth_cases as jobs
 from tests.bench.growth import PeakMemory
 
@@ -64,6 +64,14 @@ async def test_work_is_linear(job: jobs.Job) -> None:
     await cost(job, 10, Lines())  # the first run also imports modules and fills caches
     small, large = await cost(job, 10, Lines()), await cost(job, 100, Lines())
     assert 0 < large <= 11 * small
+
+
+def test_opening_brackets_are_scanned_in_bulk() -> None:
+    """When a list item starts with 64 kB of opening brackets, the scanner should not take a step for each."""
+    lines = Lines()
+    with lines:
+        assert not brackets.Scanner().find_end(bytearray(b"[{" * 32_000), 64_000)
+    assert lines.value < 100
 
 
 async def test_pdb_selector_does_not_search_its_values() -> None:

@@ -22,6 +22,7 @@ _IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
 # consumed (cpython#106052). The match would then end inside an unfinished string, instead of before its quote.
 _IN_BRACKETS = re.compile(rb'[^"{}\[\]]*+(?>"%b"[^"{}\[\]]*+)*+' % _REST_OF_STRING, re.DOTALL)
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
+_OPENING = re.compile(rb"[{\[]++")
 _BRACE = ord("{")
 _NO_BRACE_OR_QUOTE = bytes(byte for byte in range(256) if byte not in b'{}"\\')
 # As signed bytes: +1 for an opening bracket, -1 for a closing one.
@@ -62,8 +63,9 @@ class Scanner:
                 return False
             if byte == ord('"'):
                 self._in_string = not self._in_string
-            elif byte in b"{[":
-                self._open.append(byte)
+            elif opening := _OPENING.match(data, self.at, until):  # all at once, because there may be millions
+                self._open += opening[0]
+                self.at = opening.end() - 1
             elif not self._open:
                 return True
             elif self._open.pop() != _CLOSES[byte]:

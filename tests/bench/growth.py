@@ -59,6 +59,8 @@ class Case(NamedTuple):
 CASES = {
     case.job.__name__: case
     for case in (
+        Case(jobs.oversized_response, 60, PeakMemory),
+        Case(jobs.unclosed_list_item, 60),
         Case(jobs.deleted_invalid_objects, 100, PeakMemory),
         Case(jobs.json_documents, 20_000),
         Case(jobs.yaml_fraction, 100_000, PeakMemory),

@@ -7,16 +7,31 @@ from __future__ import annotations
 
 import asyncio
 import json
+import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from typing import Any, TypeAlias
 
+import pytest
+
 from eviction import BudgetIndex, EvictionThrottle, PassResults, PodRef, Refusal, RefusalKind
-from informer import DegradedListerWatcher, InformerOptions, KubeObject, Quarantine, SharedInformer, checks
+from informer import (
+    AnswerTooLargeError,
+    DegradedListerWatcher,
+    InformerOptions,
+    ItemTooLargeError,
+    KubeObject,
+    Quarantine,
+    SharedInformer,
+    checks,
+)
+from informer.client.decoder import ItemDecoder
+from informer.client.http import single_request
+from informer.client.list_reader import ListReader
 from informer.codec import kube_yaml, metadata
 from informer.core.selectors import compile_label_selector
 from informer.informers.scope import PerNamespace
-from informer.testing import FakeListerWatcher
+from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
 from tests.support import WIDGETS
 
@@ -61,6 +76,16 @@ async def deleted_invalid_objects(size: int, meter: Meter) -> None:
                 source.cluster.compact()  # the fake's history would count too
 
 
+async def oversized_response(size: int, meter: Meter) -> None:
+    """Get a response of `size` MiB, which is compressed so that the server needs little memory."""
+    packer = zlib.compressobj(1, wbits=31)
+    body = b"".join([*(packer.compress(bytes(1 << 20)) for _ in range(size)), packer.flush()])
+    async with FakeApiServer() as server, server.api_client() as api:
+        server.faults.add(match(), faults.Answer(200, body, headers={"Content-Encoding": "gzip"}))
+        with meter, pytest.raises(AnswerTooLargeError):
+            await single_request.request(api, "GET", "/api/v1", timeout=30)
+
+
 async def updates_of_one_label(size: int, meter: Meter) -> None:
     """Read the updates of an object with 2,000 labels."""
     labels = {f"example.test/label-{number}": "value" for number in range(2000)}
@@ -78,6 +103,17 @@ async def yaml_fraction(size: int, meter: Meter) -> None:
 
 
 # ---------------------------------------------------------------- time
+
+
+async def unclosed_list_item(size: int, meter: Meter) -> None:
+    """Read a list whose first item is `size` MiB of opening brackets."""
+    chunks = iter([b'{"kind":"WidgetList","items":[', *[b"[" * (1 << 18)] * (4 * size)])
+
+    async def read() -> bytes:
+        return next(chunks, b"")
+
+    with meter, pytest.raises(ItemTooLargeError):
+        await ListReader(read, ItemDecoder(WIDGETS, 32 << 20), print).read()
 
 
 async def json_documents(size: int, meter: Meter) -> None:

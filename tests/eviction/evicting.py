@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 from attrs import define, field, frozen
 
 from eviction import PodRef, Refusal, RefusalKind
+from tests.support import Content
 
 BUDGET_TEXT = "Cannot evict pod as it would violate the pod's disruption budget."
 SEVERAL_TEXT = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
@@ -36,8 +37,9 @@ class Response:
     headers: Mapping[str, str] = field(factory=dict)
     log: list[str] = field(factory=list)
 
-    async def read(self) -> bytes:
-        return self.body
+    @property
+    def content(self) -> Content:
+        return Content(self.body)
 
     def release(self) -> None:
         self.log.append("release")

@@ -141,7 +141,11 @@ async def test_the_connection_is_given_back(api: FakeApi) -> None:
     assert EVICTED.log.pop() == "release"
 
     class Stuck(Response):
-        async def read(self) -> bytes:
+        @property
+        def content(self) -> Any:
+            return self
+
+        async def read(self, _: int) -> bytes:
             await asyncio.sleep(3600)
             return b""
 

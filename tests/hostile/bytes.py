@@ -136,6 +136,9 @@ class Content:
     def at_eof(self) -> bool:
         return not self.chunks
 
+    def is_eof(self) -> bool:
+        return not self.chunks
+
     def set_exception(self, error: BaseException) -> None:
         raise AssertionError(error)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import gzip
 import json
 import tracemalloc
 from collections.abc import AsyncIterator, Iterator
@@ -14,6 +15,7 @@ from unittest import mock
 import pytest
 from kubernetes_asyncio.client import ApiClient, Configuration
 
+from eviction import PodRef, RefusalKind, evict
 from informer import (
     AnswerTooLargeError,
     ApiError,
@@ -26,6 +28,7 @@ from informer import (
     WatchOptions,
     checks,
 )
+from informer.client.http import single_request
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import PODS
 
@@ -58,10 +61,15 @@ class Endless:
             writer.close()
 
     @asynccontextmanager
-    async def source(self, **options: int) -> AsyncIterator[ApiListerWatcher]:
+    async def client(self) -> AsyncIterator[ApiClient]:
         server = await asyncio.start_server(self.serve, "127.0.0.1", 0)
         host, port = server.sockets[0].getsockname()
         async with server, ApiClient(Configuration(host=f"http://{host}:{port}")) as client:
+            yield client
+
+    @asynccontextmanager
+    async def source(self, **options: int) -> AsyncIterator[ApiListerWatcher]:
+        async with self.client() as client:
             yield ApiListerWatcher(client, PODS, **options)
 
 
@@ -200,3 +208,52 @@ async def test_the_quarantine_is_bounded():
             held = [*quarantine.values(), *informer.lister.withheld()]
             kept = {id(entry.content): len(entry.content.raw or b"") for entry in held}
             assert 100_000 < sum(kept.values()) <= 200_000
+
+
+async def test_endless_list_item_is_cut_off_at_max_object_bytes():
+    """When a list item opens brackets without an end, the list should fail at `max_object_bytes`, and name the object."""
+    endless = Endless(OK + b"\r\n" + page()[:-2] + b'{"metadata":{"name":"big"},"spec":', b"[")
+    async with endless.source(max_object_bytes=MIB) as source:
+        with pytest.raises(ItemTooLargeError, match=r"an item of more than 1048576 bytes \(an object named 'big'\)"):
+            await source.list(ListOptions())
+    assert endless.sent < 16 * MIB
+
+
+@pytest.mark.parametrize("method", ["GET", "PATCH"])
+@pytest.mark.parametrize("status", [200, 409])
+async def test_endless_response_to_a_single_request_is_cut_off(method: str, status: int):
+    """When the response to a get or a write never ends, the request should fail at the limit. An error response should
+    keep its status.
+    """
+    endless = Endless(b"HTTP/1.1 %d Hello\r\n\r\n" % status, b"x")
+    with mock.patch.object(single_request, "RESPONSE_BYTES", MIB):
+        async with endless.client() as api:
+            with pytest.raises(ApiError) as refused:
+                await single_request.request(api, method, "/api/v1", timeout=30)
+    assert endless.sent < 16 * MIB
+    assert isinstance(refused.value, AnswerTooLargeError) if status == 200 else refused.value.status == status
+
+
+@pytest.mark.parametrize("packed", [False, True])
+async def test_single_response_may_have_exactly_the_limit(packed: bool):
+    """When a response has exactly the maximum size after decompression, it should be accepted, but not one byte more."""
+    body, headers = b"x" * 5000, {"Content-Encoding": "gzip"} if packed else {}
+    async with FakeApiServer() as server, server.api_client() as api:
+        server.faults.add(
+            match(), faults.Answer(200, gzip.compress(body) if packed else body, headers=headers), times=2
+        )
+        with mock.patch.object(single_request, "RESPONSE_BYTES", 5000):
+            assert await single_request.request(api, "GET", "/api/v1", timeout=30) == body
+        with mock.patch.object(single_request, "RESPONSE_BYTES", 4999), pytest.raises(AnswerTooLargeError):
+            await single_request.request(api, "GET", "/api/v1", timeout=30)
+
+
+async def test_endless_response_to_an_eviction_is_transient():
+    """When the responses to discovery and to an eviction never end, `evict` should report a transient failure."""
+    endless = Endless(OK + b"\r\n", b"x")
+    with mock.patch.object(single_request, "RESPONSE_BYTES", MIB):
+        async with endless.client() as api:
+            result = await evict(api, PodRef(name="a", namespace="b", uid="c"))
+    assert endless.sent < 32 * MIB
+    assert result.refusal.kind is RefusalKind.TRANSIENT
+    assert f"larger than {MIB} bytes" in result.refusal.message

@@ -10,6 +10,7 @@ import json
 import logging
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote_plus
@@ -23,6 +24,8 @@ from informer.client.connection.kubeconfig import Cluster, User
 from informer.client.connection.tls import Tls, read_pem
 from informer.client.connection.tokens import basic
 from informer.client.http import disconnects
+from informer.client.http.limited import LimitedBody
+from informer.core.errors import AnswerTooLargeError
 
 _log = logging.getLogger("informer.api")
 
@@ -154,9 +157,8 @@ class _Issuer:
 
 async def _read(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
-    with disconnects.reported(response):
-        while len(body) <= _MAX_ANSWER_BYTES and (chunk := await disconnects.read(response.content.readany())):
-            body += chunk
+    with disconnects.reported(response), suppress(AnswerTooLargeError):
+        await LimitedBody(response, _MAX_ANSWER_BYTES).read_into(body)
     return bytes(body)
 
 

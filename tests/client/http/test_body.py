@@ -43,8 +43,11 @@ class Content:
             raise self.error
         return b""
 
-    async def read(self, _: int) -> bytes:
-        return await self.readany()
+    async def read(self, most: int) -> bytes:
+        chunk = await self.readany()
+        if len(chunk) > most:
+            self.chunks.insert(0, chunk[most:])
+        return chunk[:most]
 
 
 class Response:

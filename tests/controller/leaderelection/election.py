@@ -22,6 +22,7 @@ from attrs import Factory, define, field, frozen
 
 from informer.controller import LeaderElector, Leadership, NotLeaderError
 from informer.controller.leaderelection import elector as leaderelection
+from tests.support import Content
 
 Kind: TypeAlias = Literal[
     "silence", "lost answers", "slow answers", "late requests", "errors", "pause", "block", "kill", "deaf", "end"
@@ -256,8 +257,9 @@ class Answer:
     headers: dict[str, str] = Factory(dict)
     history: tuple[()] = ()
 
-    async def read(self) -> bytes:
-        return self.body
+    @property
+    def content(self) -> Content:
+        return Content(self.body)
 
     def release(self) -> None:
         """Nothing to do."""
