@@ -86,3 +86,9 @@ def require_page_size(value: object) -> None:
 
 def _has_member(value: object, member: str) -> bool:
     return hasattr(type(value), member) or hasattr(value, member)  # asking the class first runs no property
+
+
+def require_optional_bool(name: str, value: object) -> None:
+    """Raise TypeError unless a value is True, False or None. A string such as "false" would count as consent."""
+    if value is not None and not isinstance(value, bool):
+        raise wrong_type(name, value, "True or False")

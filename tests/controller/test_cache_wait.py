@@ -83,7 +83,7 @@ async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(s
     server.create(CONFIG_MAPS, config_map(namespace="shop", finalizers=finalizers))
 
     async def delete(context):
-        await context.delete(CONFIG_MAPS, "c", namespace="shop")
+        await context.delete(CONFIG_MAPS, "c", namespace="shop", foreign=True)
 
     assert await seconds_waited(server, CONFIG_MAPS, delete, decode=lambda obj: obj.name) == LAG
 

@@ -259,7 +259,7 @@ async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer)
 
 async def test_apply_does_not_take_over_another_controllers_object(server: FakeApiServer) -> None:
     """When a ConfigMap already has a different controller in its ownerReferences, `Context.apply` should raise
-    ValueError, unless the applied body repeats that owner reference.
+    ValueError, unless the applied body repeats that owner reference and the call has `adopt=True`.
     """
     server.create(WEBSITES, website())
     owner = {"apiVersion": "v1", "kind": "Shop", "name": "x", "uid": "u", "controller": True}
@@ -276,7 +276,7 @@ async def test_apply_does_not_take_over_another_controllers_object(server: FakeA
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"old": "x"}
 
     async def apply_as_it_is(_obj: KubeObject, context: Context) -> None:
-        await context.apply(CONFIG_MAPS, config_map(ownerReferences=[owner]))
+        await context.apply(CONFIG_MAPS, config_map(ownerReferences=[owner]), adopt=True)
 
     await once(server, apply_as_it_is, setup)
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"old": "x", "a": "b"}
@@ -341,11 +341,11 @@ async def test_delete_targets_the_cached_uid_and_ignores_a_missing_object(server
         await context.delete(CONFIG_MAPS, "gone")
         server.delete(CONFIG_MAPS, "c", namespace="shop")
         server.create(CONFIG_MAPS, config_map(namespace="shop"))
-        await context.delete(CONFIG_MAPS, "c")
+        await context.delete(CONFIG_MAPS, "c", foreign=True)
 
     await once(server, delete, setup)
     assert len(server.objects(CONFIG_MAPS)) == 1, "the new one stays"
-    await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c"), setup)
+    await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c", foreign=True), setup)
     assert server.objects(CONFIG_MAPS) == []
 
 
@@ -375,7 +375,7 @@ async def test_delete_accepts_another_namespace(server: FakeApiServer) -> None:
     """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="other"))
-    await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c", namespace="other"))
+    await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c", namespace="other", foreign=True))
     assert server.objects(CONFIG_MAPS) == []
 
 
@@ -486,12 +486,12 @@ def test_is_noop_agrees_with_the_result_of_the_merge(found: Any, patch: Any) -> 
 
 
 async def test_apply_is_forced_under_the_operators_field_manager(server: FakeApiServer) -> None:
-    """When another client has set a field to a different value, `Context.apply` should overwrite it with a forced
+    """When another client has set a field to a different value, `apply(adopt=True)` should overwrite it with a forced
     server-side apply, using the operator's name as the field manager.
     """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop") | {"data": {"a": "of kubectl"}})
-    await once(server, lambda _obj, context: context.apply(CONFIG_MAPS, config_map(), owned=False))
+    await once(server, lambda _obj, context: context.apply(CONFIG_MAPS, config_map(), owned=False, adopt=True))
     found = server.get(CONFIG_MAPS, "c", namespace="shop")
     assert found["data"] == {"a": "b"}
     assert "ownerReferences" not in found["metadata"]

@@ -95,7 +95,7 @@ async def test_a_finalizer_retries_its_delete(server: FakeApiServer, case: str) 
         """Do nothing."""
 
     async def finalize(_obj: KubeObject | QuarantinedObject, context: Context) -> None:
-        await context.delete(CONFIG_MAPS, "a")
+        await context.delete(CONFIG_MAPS, "a", foreign=True)
 
     async with operating(server, reconcile, lambda _manager, made: made.finalizer("example.test/dns", finalize)):
         await asyncio.sleep(1)

@@ -118,7 +118,7 @@ async def test_context_uses_the_managers_cluster(management, east):
     """When a controller watches another cluster's Nodes, `context.delete` should still delete its own cluster's Node."""
 
     async def reconcile(machine, context):
-        await context.delete(NODES, machine.name)
+        await context.delete(NODES, machine.name, foreign=True)
 
     east.nodes(1)
     management.create(NODES, {"metadata": {"name": "n0"}})

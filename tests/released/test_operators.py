@@ -54,11 +54,15 @@ async def test_status_step_by_step(server, start):
 
 @pytest.mark.parametrize("cached", [True, False])
 async def test_taking_over_from_helm(server, start, cached):
-    """When an object without a controller is applied, it should be taken over and keep the fields that the body does not name."""
+    """When an object without a controller is applied with `adopt=True`, it should keep the fields that the body lacks."""
+
+    async def adopt(obj, context):
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": obj.name}, "data": obj["spec"]}, adopt=True)
+
     made = server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "data": {"domain": "old.example", "chart": "1"}})
     owner = server.create(SHOPS, shop("a"))
     manager = await start()
-    controller = manager.controller(manager.factory.informer(SHOPS), reconcile)
+    controller = manager.controller(manager.factory.informer(SHOPS), adopt)
     if cached:
         controller.owns(manager.factory.informer(CONFIG_MAPS))
     await asyncio.sleep(5)
@@ -113,10 +117,10 @@ async def test_owned_objects_are_repaired(server, start):
 
 
 async def test_patch_and_delete(server, start):
-    """When a run deletes by name and patches its object, it should delete whoever made it, accept what is gone, and merge."""
+    """When a run deletes with `foreign=True` and patches its object, it should delete, accept what is gone, and merge."""
 
     async def tidy(_shop, context):
-        await context.delete(CONFIG_MAPS, "legacy")
+        await context.delete(CONFIG_MAPS, "legacy", foreign=True)
         await context.delete(CONFIG_MAPS, "never-there")
         await context.patch({"metadata": {"labels": {"tidy": "yes"}}})
 

@@ -61,7 +61,7 @@ def rewrites(server):
 
 
 def applying(*take, body=BODY):
-    return lambda context: context.apply(POOLS, body, owned=False, take_fields_of=take)
+    return lambda context: context.apply(POOLS, body, owned=False, adopt=True, take_fields_of=take)
 
 
 def is_apply(request):

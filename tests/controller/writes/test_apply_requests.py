@@ -129,12 +129,12 @@ async def test_get_or_create_after_a_patch_only_reads(server):
 
 
 async def test_unowned_apply_needs_no_read_or_precondition(server):
-    """When `apply(owned=False)`, which sets no owner reference, updates an existing object, it should send one request,
+    """When `apply(owned=False, adopt=True)`, which sets no owner reference, updates an existing object, it should send one request,
     without a prior read or a resourceVersion precondition.
     """
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server, CACHES["no managed fields"]) as step:
-        assert await step.sends(applying(CHANGED, owned=False)) == "apply"
+        assert await step.sends(applying(CHANGED, owned=False, adopt=True)) == "apply"
 
 
 @pytest.mark.parametrize(
@@ -329,9 +329,9 @@ async def test_apply_is_resent_if_responses_lack_managed_fields(server):
     created["metadata"].pop("managedFields", None)
     server.faults.add(match("patch", CONFIG_MAPS), faults.Answer(200, created), times=None)
     async with stepping(server, CACHES["metadata only"]) as step:
-        await step(applying(owned=False))
+        await step(applying(owned=False, adopt=True))
         touch(server)
-        assert await step.sends(applying(owned=False)) == "apply"
+        assert await step.sends(applying(owned=False, adopt=True)) == "apply"
 
 
 # ---------------------------------------------------------------------- conflicts and rejections
@@ -442,7 +442,7 @@ def invalid(field, message="Invalid value"):
     ("exists", "options", "answer", "expected"),
     [
         (False, {}, invalid("data.x"), "apply! 422"),
-        (False, {"owned": False}, invalid("data.x"), "apply 422, peek 404"),
+        (False, {"owned": False, "adopt": True}, invalid("data.x"), "apply 422, peek 404"),
         (True, {}, invalid("data.x"), "apply! 422, peek"),
         (True, {}, faults.status_answer(422, "Invalid", "invalid"), "apply! 422"),
         (True, {}, faults.status_answer(403, "Forbidden", "invalid", causes=[{"field": "data.x"}]), "apply! 403"),
@@ -494,45 +494,23 @@ async def test_validation_error_names_the_field_manager_whose_field_caused_it(se
     body = {"metadata": {"name": "b"}, "spec": {"env": [{"name": "A", "valueFrom": {}}]}}
     async with stepping(server) as step:
         with pytest.raises(ApiError) as caught:
-            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+            await step(lambda context: context.apply(WEBSITES, body, owned=False, adopt=True))
     assert caught.value.message.endswith("take_fields_of=['person'] to apply()" if is_theirs else "invalid")
 
 
 # ---------------------------------------------------------------------- adoption
 
 
-async def test_taking_over_fields_without_becoming_the_owner_logs_no_warning(server, caplog):
-    """When `Context.apply` takes over fields of another client's ConfigMap but adds no owner reference, it should not
-    log its usual warning about becoming the owner of someone else's object.
-    """
-    server.create(CONFIG_MAPS, THEIRS)
-    async with stepping(server) as step:
-        await step(applying(owned=False, take_fields_of=["test"]))
-    assert warnings(caplog) == []
-
-
 @pytest.mark.parametrize("options", [{}, {"take_fields_of": ["nobody"]}], ids=str)
 async def test_object_deleted_just_before_an_apply_is_recreated_without_a_warning(server, caplog, options):
-    """When another client's ConfigMap is deleted just before `Context.apply` writes to it, the apply should create a
-    new ConfigMap. It should not log its usual warning about taking over someone else's object.
+    """When another client's ConfigMap is deleted just before `apply(adopt=True)` adopts it, the apply should create a
+    new ConfigMap, and log no warning.
     """
     server.create(CONFIG_MAPS, THEIRS)
     before_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
     async with stepping(server, owning()) as step:
-        await step(applying(**options))
+        await step(applying(adopt=True, **options))
     assert (owners(stored(server)), warnings(caplog)) == (["a"], [])
-
-
-async def test_no_adoption_warning_if_a_user_has_just_added_the_owner_reference(server, site, caplog):
-    """When a user hands a ConfigMap to the operator by adding an owner reference just before the operator applies it,
-    `Context.apply` should not warn that it took over someone else's object.
-    """
-    server.create(CONFIG_MAPS, THEIRS)
-    patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
-    before_writes(server, lambda: server.patch(CONFIG_MAPS, "c", patch, namespace="shop"), name="c")
-    async with stepping(server, owning()) as step:
-        await step(applying())
-    assert warnings(caplog) == []
 
 
 async def test_adopt_false_rejects_an_object_that_a_user_recreated(server):
@@ -562,10 +540,11 @@ async def test_handover_command_has_a_namespace_only_if_namespaced(server):
 
 
 @pytest.mark.parametrize(
-    ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
+    ("exists", "adopt", "force"),
+    [(False, False, "false"), (False, None, "false"), (False, True, "true"), (True, False, "true")],
 )
 async def test_apply_that_must_spare_existing_objects_creates_without_force(server, exists, adopt, force):
-    """When `Context.apply` is told to leave other clients' objects alone (`adopt=False`), it should create a new object
+    """When `Context.apply` must leave other clients' objects alone, it should create a new object
     with `force=false`, in case another client has just created one with that name.
     """
     async with stepping(server, owning()) as step:
@@ -616,7 +595,7 @@ async def test_reverted_apply_warning_suggests_the_shared_option_unless_it_is_se
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
     async with stepping(server, owning()) as step:
         for _ in range(6):
-            await step(applying(**options))
+            await step(applying(adopt=True, **options))
     (text,) = warnings(caplog)
     assert "'data.a' of configmaps" in text
     assert ("pass shared=True" in text) == ("shared" not in options)
@@ -631,9 +610,9 @@ async def test_repeated_apply_without_read_access_logs_no_revert_warning(server,
         manager.factory.informer(CONFIG_MAPS, decode=len)
 
     async with stepping(server, setup) as step:
-        await step(applying(owned=False))
+        await step(applying(owned=False, adopt=True))
         server.faults.add(match("list", CONFIG_MAPS), FORBIDDEN, times=None)
-        assert [await step.sends(applying(owned=False)) for _ in range(6)] == ["list 403, apply"] * 6
+        assert [await step.sends(applying(owned=False, adopt=True)) for _ in range(6)] == ["list 403, apply"] * 6
     assert warnings(caplog) == []
 
 
@@ -643,7 +622,7 @@ async def test_finalizer_backs_off_if_another_client_keeps_undoing_its_apply(ser
     """
 
     async def finalize(_, context):
-        await applying(owned=False)(context)
+        await applying(owned=False, adopt=True)(context)
         return Requeue.after(0.2)
 
     async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
@@ -685,7 +664,10 @@ async def test_field_manager_name_includes_the_name_of_the_reconcile_loop(server
 
     async with stepping(server, lambda manager, _: manager.singleton(contribute, name="all")):
         await asyncio.sleep(1)
-    assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites/all"]
+    assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == [
+        "websites/all",
+        "websites/created",
+    ]
 
 
 async def test_owner_reference_uses_the_kind_from_the_server(server, site):
@@ -802,7 +784,7 @@ async def test_object_restored_from_a_backup_is_applied_again(server):
 
     def act(context):
         # The server ignores `generation`, so only the record of an earlier apply can prove this one a no-op.
-        return context.apply(CONFIG_MAPS, config_map(generation=7), owned=False)
+        return context.apply(CONFIG_MAPS, config_map(generation=7), owned=False, adopt=True)
 
     async with stepping(server, owning()) as step:
         assert [await step.sends(act) for _ in range(2)] == ["apply", ""]

@@ -310,7 +310,7 @@ async def test_apply_of_a_new_instance_sends_its_defaults(server):
         manager.factory.informer(CONFIG_MAPS, model=make("attrs", data=(data, REQUIRED)))
 
     body = {"metadata": {"name": "c"}, "data": data(b="1")}
-    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False), setup)
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False, adopt=True), setup)
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "default", "b": "1"}
 
 
@@ -412,7 +412,7 @@ async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaul
     data = make("attrs", a=(str, "default"), b=(str, ""))
     body = {"metadata": {key: stored["metadata"][key] for key in ("name", "namespace", "uid")}, "data": data(b="2")}
     setup = watching(CONFIG_MAPS, make("attrs", data=(data, REQUIRED)))
-    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False), setup)
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False, adopt=True), setup)
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "2"}
 
 

@@ -134,7 +134,7 @@ FIGHTS = {
         "shop/c is deleted each time",
     ),
     "created": (
-        lambda _, context: context.delete(CONFIG_MAPS, "c"),
+        lambda _, context: context.delete(CONFIG_MAPS, "c", foreign=True),
         "c",
         lambda server: server.create(
             CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(server.objects(WEBSITES)[0])])

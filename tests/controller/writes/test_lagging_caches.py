@@ -52,7 +52,7 @@ async def test_apply_is_resent_after_the_cache_sees_a_deletion(server):
 
     async with stepping(server, owning()) as step:
         await step(act)
-    assert step.requests.startswith("apply, apply")
+    assert step.requests.startswith("apply!, apply")
 
 
 async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from itertools import count
 
 import pytest
@@ -128,7 +127,7 @@ async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
 
 
 @pytest.mark.parametrize("step", [is_take, lambda request: b'"data"' in request.body], ids=["take", "apply"])
-async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
+async def test_edit_during_a_field_migration_is_kept(server, step):
     """When a user adds a key to a ConfigMap while `Context.apply` is migrating field ownership from an old field
     manager, the user's key should be kept.
     """
@@ -139,10 +138,9 @@ async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
         await proceed()
 
     server.faults.add(match(name="c", when=step), interfere)
-    await once(server, taking("old"), owning())
+    await once(server, taking("old", adopt=True), owning())
     assert stored(server)["data"] == {"a": "b", "note": "1"}
     assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites", "test"]
-    assert caplog.text.count("took over") == 1
 
 
 @whatever_is_kept
@@ -288,10 +286,11 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
     stamp_each_write(server, CONFIG_MAPS, "c")
     async with operating(server, taking(**options), setup) as (_, controller):
         await asyncio.sleep(5)
-        assert len(writes(server)) == 1
+        first = 2 if "shared" in options else 1  # a new shared object also gets the marker
+        assert len(writes(server)) == first
         edit(server, a="theirs")
         await asyncio.sleep(5)
-        assert (len(writes(server)), stored(server)["data"], caplog.text) == (2, {"a": "b"}, "")
+        assert (len(writes(server)), stored(server)["data"], caplog.text) == (first + 1, {"a": "b"}, "")
         if setup in (KEPT["no managed fields"], KEPT["the least"]):
             server.requests.clear()
             controller.add("shop/a")
@@ -380,7 +379,8 @@ async def test_own_object_is_restored_after_its_data_and_annotations_are_overwri
         ({}, {"owned": False, "adopt": False}, True),
         ({"labels": {}, "ownerReferences": []}, {"adopt": False}, True),
         ({}, {"adopt": False}, False),
-        ({}, {"owned": False}, False),
+        ({}, {"owned": False}, True),
+        ({}, {"owned": False, "adopt": True}, False),
         ({"labels": {"a": "b"}}, {"owned": False, "adopt": False}, False),
         ({"annotations": {"a": "b"}}, {"owned": False, "adopt": False}, False),
     ],
@@ -399,9 +399,9 @@ async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
     client's ConfigMap, even if the ConfigMap has an `applied-by` annotation naming this operator.
     """
     before = await made_by_old(server, annotations={MARK: "websites"})
-    with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
+    with pytest.raises(ValueError, match="kubectl annotate") as refusal:
         await once(server, taking(adopt=False, owned=False))
-    assert json.dumps(before["metadata"]["uid"]) in str(refusal.value)
+    assert before["metadata"]["uid"] in str(refusal.value)
     assert stored(server) == before
 
 

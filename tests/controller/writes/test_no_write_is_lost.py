@@ -128,7 +128,7 @@ async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
 
     async def reconcile(obj, context):
         if "size" in obj["spec"]:
-            await context.delete(CONFIG_MAPS, "c")
+            await context.delete(CONFIG_MAPS, "c", foreign=True)
         else:
             await context.get_or_create(CONFIG_MAPS, config_map())
 

@@ -112,7 +112,7 @@ async def test_writes_are_forgotten_once_the_cache_sees_them(server):
     async with stepping(server, owning()) as step:
         await step(patching({"data": {"a": "changed"}}))
         assert await step(unseen) == {}
-        await step(lambda context: context.delete(CONFIG_MAPS, "c"))
+        await step(lambda context: context.delete(CONFIG_MAPS, "c", foreign=True))
         assert await step(unseen) == {}
 
 

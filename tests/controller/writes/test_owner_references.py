@@ -98,8 +98,12 @@ async def test_owner_deleted_while_waiting_to_retry_is_not_added(server, collect
 
 PATHS = {
     "apply": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), adopt=True),
-    "unowned": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), owned=False),
-    "shared": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), shared=True),
+    "unowned": lambda context, ones: context.apply(
+        CONFIG_MAPS, config_map(ownerReferences=ones), owned=False, adopt=True
+    ),
+    "shared": lambda context, ones: context.apply(
+        CONFIG_MAPS, config_map(ownerReferences=ones), shared=True, adopt=True
+    ),
     "create": lambda context, ones: context.get_or_create(CONFIG_MAPS, config_map("new", ownerReferences=ones)),
     "patch": lambda context, ones: context.patch({"metadata": {"ownerReferences": ones}}),
 }
@@ -137,7 +141,7 @@ async def test_dangling_owner_references_are_rejected_or_dropped(server, collect
     assert collector.deleted == []
 
 
-async def test_owner_reference_across_namespaces_is_never_sent(server, site, caplog):
+async def test_owner_reference_across_namespaces_is_never_sent(server, site):
     """When a manifest makes the object being reconciled the owner of a ConfigMap in a different namespace,
     `Context.apply` should raise ValueError, because Kubernetes does not allow cross-namespace owner references.
     """
@@ -146,11 +150,6 @@ async def test_owner_reference_across_namespaces_is_never_sent(server, site, cap
         await once(
             server, lambda _, context: context.apply(CONFIG_MAPS, config_map(namespace="other", ownerReferences=ones))
         )
-    node = await once(
-        server, lambda _, context: context.apply(NODES, {"metadata": {"name": "n", "ownerReferences": ones}})
-    )
-    assert owners(node) == []
-    assert "nodes.v1 is cluster-scoped" in caplog.text
 
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
@@ -289,7 +288,7 @@ async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(se
         with server.drop_events():
             server.delete(SECRETS, "parent", namespace="shop", propagation="Orphan")
             collector.settle()
-        await context.apply(CONFIG_MAPS, config_map(ownerReferences=ones))
+        await context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), adopt=True)
 
     with pytest.raises(ApiError, match="was removed from its owners"):
         await once(server, act, owning())

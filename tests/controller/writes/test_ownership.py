@@ -83,18 +83,12 @@ async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
     assert not caplog.records
 
 
-@pytest.mark.parametrize("adopt", [None, True])
-async def test_implicit_takeover_of_an_existing_object_is_reported_once(server, caplog, adopt):
-    """When `Context.apply` adds an owner reference to a ConfigMap that another client created, it should report the
-    takeover in one log line and one Event, unless the caller explicitly allowed takeovers.
-    """
+async def test_adopt_true_takes_over_an_existing_object(server, caplog):
+    """When `apply(adopt=True)` finds a ConfigMap of another client, it should take it over without a warning."""
     server.create(CONFIG_MAPS, THEIRS)
-    for _ in range(2):
-        found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt))
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=True))
     assert (found["data"], owners(found)) == ({"a": "b"}, ["a"])
-    texts = [*caplog.messages, *(one["message"] for one in server.objects(EVENTS))]
-    assert len(texts) == (0 if adopt else 2)
-    assert all(word in text for text in texts for word in ("shop/c", "adopt=False", "adopt=True"))
+    assert (caplog.messages, server.objects(EVENTS)) == ([], [])
 
 
 @every_cache
@@ -267,7 +261,7 @@ async def test_generated_role_grants_delete_only_if_objects_may_be_taken_over(se
         await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt), owning())
     verbs = {name: rule["verbs"] for rule in yaml.safe_load(server.role("r"))["rules"] for name in rule["resources"]}
     assert verbs["websites/finalizers"] == ["update"]
-    assert ("delete" in verbs["configmaps"]) == (adopt is not False)
+    assert ("delete" in verbs["configmaps"]) == (adopt is True)
 
 
 async def test_rejected_block_owner_deletion_is_omitted_and_retried_later(server, caplog):
@@ -294,17 +288,17 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_apply_can_add_a_second_owner_by_default(server, site):
-    """When a ConfigMap already has a controller owner reference, `Context.apply` should by default be able to add a
-    second, non-controller owner.
+async def test_apply_adds_a_second_owner_only_with_adopt(server, site):
+    """When a ConfigMap already has a controller owner reference, `Context.apply` should add a second, non-controller
+    owner only with `adopt=True`.
     """
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
     body = config_map(ownerReferences=[reference(site)])
     async with stepping(server) as step:
         with pytest.raises(ValueError, match="another controller"):
-            await step(applying(body, adopt=False))
-        assert sorted(owners(await step(applying(body)))) == ["a", "b"]
+            await step(applying(body))
+        assert sorted(owners(await step(applying(body, adopt=True)))) == ["a", "b"]
 
 
 async def test_applying_fields_to_an_object_does_not_count_as_creating_it(server):
@@ -415,26 +409,6 @@ async def test_applying_only_a_name_does_not_count_as_creating_an_existing_objec
         await apply_after_restart(server, setup, LABELLED, owned=False, adopt=False)
 
 
-@pytest.mark.parametrize("verb", ["get_or_create", "create"])
-@pytest.mark.parametrize("body", [LABELLED, NAME_ONLY], ids=["sent", "skipped"])
-async def test_apply_warns_if_it_cannot_remove_an_owner_reference(server, caplog, verb, body):
-    """When an apply asks for no owner reference (`owned=False`) but cannot remove one set by an earlier create,
-    `Context.apply` should warn once and suggest a patch that removes it.
-    """
-    async with stepping(server, owning()) as step:
-        await step(lambda context: getattr(context, verb)(CONFIG_MAPS, config_map()))
-        await step(applying(LABELLED, shared=True))
-        assert not caplog.messages
-        for _ in range(2):
-            await step(applying(body, owned=False))
-        fixed = await step(
-            lambda context: context.patch_object(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": None}})
-        )
-    (line,) = caplog.messages
-    assert '{"metadata": {"ownerReferences": None}}' in line
-    assert owners(fixed) == []
-
-
 unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 
 
@@ -460,26 +434,9 @@ async def test_apply_recreates_a_deleted_object_that_had_another_controller(serv
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
     async with stepping(server) as step:
-        await step(applying(LABELLED, owned=False))
+        await step(applying(LABELLED, owned=False, adopt=True))
         server.delete(CONFIG_MAPS, "c", namespace="shop")
         assert owners(await step(applying(owned=False, adopt=False))) == []
-
-
-@every_cache
-@pytest.mark.parametrize("first", [{"adopt": False}, {}], ids=str)
-@pytest.mark.parametrize("is_theirs", [True, False])
-async def test_apply_warns_if_a_name_only_apply_has_bypassed_adopt_false(server, caplog, setup, first, is_theirs):
-    """When `apply(adopt=False)` follows a name-only apply, it should write, and warn if another client made the object."""
-    async with stepping(server, setup) as step:
-        if is_theirs:
-            server.create(CONFIG_MAPS, THEIRS)
-        else:
-            await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
-        await step(applying(NAME_ONLY, owned=False, **first))
-        caplog.clear()
-        found = await step(applying(LABELLED, adopt=False))
-    assert found.metadata.labels == {"a": "b"}
-    assert caplog.text.count("shop/c may belong to another client") == is_theirs
 
 
 @every_cache

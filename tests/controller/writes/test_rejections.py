@@ -28,7 +28,7 @@ async def test_proxy_404_does_not_count_as_a_successful_delete(server):
     server.faults.add(match("delete", CONFIG_MAPS), PROXY_404)
 
     async def finalize(_, context):
-        await context.delete(CONFIG_MAPS, "c")
+        await context.delete(CONFIG_MAPS, "c", foreign=True)
 
     async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
         await asyncio.sleep(1)
@@ -77,7 +77,7 @@ async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field
     body = {"metadata": {"name": "b"}, "spec": {"strategy": strategy}}
     async with stepping(server) as step:
         with pytest.raises(ApiError) as caught:
-            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+            await step(lambda context: context.apply(WEBSITES, body, owned=False, adopt=True))
     advice = 'context.patch_object() with {"spec": {"strategy": {"type": …, "rollingUpdate": None}}}'
     assert caught.value.message.endswith(advice if has_advice else "invalid")
 
@@ -98,7 +98,9 @@ async def test_error_suggests_removal_only_if_the_field_must_be_absent(server, m
     async with stepping(server) as step:
         with pytest.raises(ApiError) as caught:
             await step(
-                lambda context: context.apply(WEBSITES, {"metadata": {"name": "b"}, "spec": {"type": "x"}}, owned=False)
+                lambda context: context.apply(
+                    WEBSITES, {"metadata": {"name": "b"}, "spec": {"type": "x"}}, owned=False, adopt=True
+                )
             )
     assert ('"kept": None' in caught.value.message) == has_advice
 
@@ -148,7 +150,7 @@ async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server)
     server.faults.add(match(name="c", when=is_write), rejection)
     async with stepping(server) as step:
         with pytest.raises(ApiError, match=r"take_fields_of=\['before-first-apply'\]"):
-            await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False))
+            await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False, adopt=True))
 
 
 @pytest.mark.parametrize(
@@ -172,6 +174,6 @@ async def test_422_is_diagnosed_by_dry_run_only_if_a_stored_field_may_clash(serv
     server.faults.add(match(name="b", when=is_write), rejection)
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="invalid"):
-            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+            await step(lambda context: context.apply(WEBSITES, body, owned=False, adopt=True))
     managers = [one.query["fieldManager"] for one in server.requests if one.name == "b"]
     assert managers == ["websites", "websites", *["websites/dry-run"] * dry_runs]

@@ -29,7 +29,7 @@ WRITES = {
         resource, "a", [{"op": "add", "path": "/data/new", "value": ENCODED}]
     ),
     "edit": lambda context, resource: context.edit(resource, "a", lambda obj: obj | DATA),
-    "delete": lambda context, resource: context.delete(resource, "a"),
+    "delete": lambda context, resource: context.delete(resource, "a", foreign=True),
     "set_finalizer": lambda context, _: context.set_finalizer("example.test/f", present=True),
 }
 ANY_WRITE = match(when=lambda request: request.method != "GET")

@@ -132,7 +132,8 @@ async def safe_references(
     Raises:
         ApiError: 409, because no owner is left. In a finalizer the write goes ahead without an owner instead, since
             the finalizer could otherwise never finish.
-        ValueError: A reference is incomplete, or names an owner that we know to be in another namespace.
+        ValueError: A reference is incomplete, names an owner that we know to be in another namespace, or gives a
+            cluster-scoped object a namespaced owner.
     """
     if base:
         reconcile.history.add_owners(base)
@@ -149,9 +150,9 @@ async def safe_references(
         if _is_safe(reconcile, reference, state, base):
             safe.append(reference)
         elif state is _OwnerState.OUT_OF_SCOPE:
-            reconcile.writer.warn_once(
-                f"{resource} is cluster-scoped and cannot be owned by a {reference['kind']}, which {state.value};"
-                " that owner reference is left out. Delete the object in a finalizer"
+            raise ValueError(
+                f"{resource} {key} is cluster-scoped and cannot be owned by a {reference['kind']}, which {state.value};"
+                " leave that owner reference out, pass owned=False, and delete the object in a finalizer"
             )
         else:
             rejection = _rejection(reconcile, f"{resource} {key}", reference, state) or rejection
@@ -167,6 +168,9 @@ def _is_safe(
     if state is _OwnerState.FINALIZING:
         # A new object may be deleted along with its owner. An existing object may have been orphaned on purpose.
         return base is None
+    if state is _OwnerState.OUT_OF_SCOPE:
+        # The garbage collector ignores such a reference. If it is stored already, it is another client's mistake.
+        return base is not None and any(one.uid == reference["uid"] for one in base.metadata.owner_references)
     if state is _OwnerState.UNKNOWN:
         # We cannot read the owner, so we trust the caller, unless the reference was removed from the object before.
         return base is None or not reconcile.history.has_lost_owner(base, reference["uid"])

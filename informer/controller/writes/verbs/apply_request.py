@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from informer.controller.writes.ownership.adoption import MARKER_ANNOTATION, creator_name, owns_marker
 from informer.controller.writes.ownership.owner_references import Reference, controller_of, references_of
+from informer.controller.writes.ownership.provenance import MARKER_ANNOTATION, creator_name, owns_marker, sets_no_field
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.request import Request
 from informer.controller.writes.verb import Attempt, Base
@@ -33,7 +33,7 @@ def applied_body(
     return {**spec.body, "metadata": metadata}
 
 
-async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> Request:
+async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, *, force: bool) -> Request:
     """Return the request for an attempt: the applied body with its type and its preconditions."""
     base = attempt.base
     body = applied_body(reconcile, spec, base, attempt.owners)
@@ -44,8 +44,6 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
         metadata["resourceVersion"] = base.resource_version if base else _CREATE_ONLY
     metadata |= spec.preconditions
     type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
-    # Forcing takes fields from their managers. With adopt=False, we may force only in an object that we checked.
-    force = base is not None or spec.adopt is not False
     # Under the usual field manager, the next apply of the same name-only body would remove the marker.
     manager = creator_name(reconcile) if spec.mode is OwnershipMode.NAME_ONLY and base is None else spec.manager
     return Request.apply(type_meta | body, manager, force=force)
@@ -54,11 +52,14 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
 def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
     """Return whether only the marker annotation would show that the object is ours after a person edits its content.
 
-    If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply with
-    `adopt=False` would then reject the operator's own object. A body with only a name leaves no entry to begin with.
+    If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply
+    would then reject the operator's own object. A body with only a name leaves no entry to begin with.
     """
-    if spec.adopt is not False:
+    if spec.adopt:
         return False
+    if spec.mode is OwnershipMode.CONTRIBUTION:
+        # It cannot know whether it creates the object, so `Apply.send` adds the marker afterwards.
+        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
     if spec.mode is OwnershipMode.NAME_ONLY:
         return base is None
     if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
@@ -66,7 +67,7 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
     if reconcile.is_reconciled(spec.resource, spec.key):
         return False
     if spec.manager == creator_name(reconcile):
-        return False  # get_or_create accepts an existing object whoever created it
+        return sets_no_field(spec.body)  # get_or_create restores nothing, so only `delete` needs the evidence
     metadata = spec.body["metadata"]
     has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))
     if spec.manager == reconcile.writer.name:
@@ -80,4 +81,4 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
         return True
     if has_labels_or_annotations:
         return isinstance(base, KubeObject) and owns_marker(base, spec.manager)  # keep it, but do not become a co-owner
-    return MARKER_ANNOTATION in base.metadata.annotations
+    return base.metadata.annotations.get(MARKER_ANNOTATION) == reconcile.writer.name
