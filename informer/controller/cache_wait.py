@@ -18,7 +18,7 @@ from informer.core.selectors import compile_field_selector, field_terms
 from informer.core.versions import is_decimal, is_older
 from informer.informers import waiting
 from informer.informers.shared_informer import SharedInformer
-from informer.listerwatcher.origin import Origin, origin_of
+from informer.listerwatcher.source_info import Origin
 
 _COMPUTED_FIELDS = {"name", "reportingComponent", "source", "status.podIPs", "status.successful"}
 """Selectable fields of Namespaces, Events, Pods and Jobs for which the server does not use the value at that path."""
@@ -46,7 +46,7 @@ async def wait_until_seen(informer: SharedInformer[Any], writes: Sequence[Write]
                     continue
                 # Also wait if the key is cached but the response does not match the selector. The response may be a
                 # Scale, which has no labels, or the write may have moved the object out of the selector.
-                if write.key in scope.cache.state.items or _selects(informer, origin_of(scope.source), write):
+                if write.key in scope.cache.state.items or _selects(informer, scope.info.origin, write):
                     await scope.cache.wait_for_version(int(write.version))
 
 

@@ -185,7 +185,7 @@ def needs_model(informer: SharedInformer[Any]) -> TypeError:
 def _caches_only_instances(informer: SharedInformer[Any]) -> bool:
     """Return whether the informer was assembled by hand around a `DegradedListerWatcher` with a model."""
     scope = informer.scopes.get("")
-    return scope is not None and getattr(scope.source, "_yields_instances", False) is True
+    return scope is not None and scope.info.yields_instances
 
 
 def _no_string(keys: Iterable[str]) -> Iterable[str]:

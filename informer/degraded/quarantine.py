@@ -310,6 +310,10 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             if key not in present and key in self._entries and self._recorded_at[key] <= mark:
                 yield key
 
+    def _limit_entries(self, max_entries: int) -> None:
+        """Apply an informer's `max_bad`. If the quarantine has a limit of its own, the lower one applies."""
+        self._max_entries = max_entries if self._max_entries is None else min(self._max_entries, max_entries)
+
     def refuse_if_overfull(self) -> None:
         """Fail a complete list if too many objects are quarantined.
 

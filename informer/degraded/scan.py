@@ -20,6 +20,7 @@ from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import timeouts
 from informer.listerwatcher.paging import pages
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
+from informer.listerwatcher.source_info import SourceInfo
 from informer.models.reader import Reader
 
 
@@ -88,7 +89,7 @@ async def scan(
     if model is not None:
         if decode is not None:
             raise TypeError("pass model= or decode=, not both")
-        decode = Reader(model, source.resource, metadata_only=getattr(source, "metadata_only", False))
+        decode = Reader(model, source.resource, metadata_only=SourceInfo.of(source).metadata_only)
 
     async def attempt(limit: int | None) -> ScanReport:
         checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks, quarantine=_Silent())

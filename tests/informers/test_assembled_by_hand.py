@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from informer import (
     InformerOptions,
     ListWatch,
     Quarantine,
+    Shard,
     SharedInformer,
 )
 from informer.testing import FakeApiServer, FakeListerWatcher
@@ -94,13 +96,36 @@ async def test_controller_points_to_the_factory() -> None:
             manager.controller(informer, Calls())
 
 
-@pytest.mark.parametrize(("max_bad", "max_entries", "warnings"), [(0, None, 1), (0, 5, 1), (5, 5, 0), (None, 5, 0)])
-async def test_ignored_max_bad_is_reported_once(max_bad, max_entries, warnings, caplog) -> None:
-    """When `max_bad` is not the limit of the informer's quarantine, it should cause one warning and not be enforced."""
+@pytest.mark.parametrize(
+    ("max_bad", "max_entries", "syncs"), [(0, None, False), (0, 5, False), (5, 0, False), (1, None, True), (1, 5, True)]
+)
+async def test_max_bad_limits_the_quarantine(max_bad, max_entries, syncs) -> None:
+    """When a list has more invalid objects than `max_bad` or the quarantine's own limit allows, it should be rejected."""
     source = FakeListerWatcher(WIDGETS)
     source.create("x", {"timeout": "1"})
     degraded = DegradedListerWatcher(source, model=Widget, quarantine=Quarantine(max_entries=max_entries))
     async with SharedInformer(degraded, options=InformerOptions(max_bad=max_bad)) as informer:
-        await informer.wait_for_sync(timeout=5)
-        await informer.relist()
-    assert caplog.text.count(f"Quarantine(max_entries={max_bad})") == warnings
+        await asyncio.sleep(5)
+        assert (informer.health.synced, informer.health.state) == (syncs, "live" if syncs else "failing")
+
+
+def test_max_bad_without_a_quarantine_is_refused() -> None:
+    """When `max_bad` is set for a source that has no quarantine, it should raise instead of having no effect."""
+    with pytest.raises(ValueError, match="max_bad limits a quarantine, but the source of widgets"):
+        SharedInformer(FakeListerWatcher(WIDGETS), options=InformerOptions(max_bad=1))
+
+
+@pytest.mark.parametrize("options", [{}, {"namespace": ["a", "b"]}, {"optional": True}, {"model": Widget}])
+async def test_shard_is_kept_behind_a_minimal_wrapper(options) -> None:
+    """When `wrap=` returns only the three required members, the informer should keep its shard, but not `selects`."""
+
+    def wrap(source):
+        return SimpleNamespace(resource=source.resource, list=source.list, watch=source.watch)
+
+    async with (
+        FakeApiServer([WIDGETS]) as server,
+        server.api_client() as api,
+        InformerFactory(api, wrap=wrap) as factory,
+    ):
+        informer = factory.informer(WIDGETS, shard=Shard(1, 3), **options)
+        assert (informer.shard, informer.selects(widget("1m"))) == (Shard(1, 3), None)

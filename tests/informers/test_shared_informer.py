@@ -554,13 +554,10 @@ async def test_yielding_to_other_tasks_does_not_delay_a_single_event(monkeypatch
         assert await until_called(expired=True) == at_best
 
 
-def test_informer_reports_the_current_shard_and_resource_of_its_source():
-    """When the `resource` or `shard` of an informer's ListerWatcher changes, `informer.resource` and `informer.shard`
-    should return the new values. A shard is the subset of objects that one replica watches.
-    """
-    described = SimpleNamespace(resource=WIDGETS, shard=None)
+def test_informer_reports_the_shard_and_current_resource_of_its_source():
+    """When a source has a `shard` and its `resource` changes, the informer should return that shard and the new resource."""
+    described = SimpleNamespace(resource=WIDGETS, shard=Shard(0, 2))
     informer = SharedInformer(described)
-    described.shard = Shard(0, 2)
     described.resource = evolve(WIDGETS, version="v2")
     assert informer.shard == Shard(0, 2)
     assert informer.resource.version == "v2"
