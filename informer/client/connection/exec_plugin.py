@@ -76,11 +76,9 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
         raise user.error(f"{what} gave no answer within {seconds:g} s; run it by hand to see why") from None
     except OSError as error:
         fix = plugin.install_hint or ("put its arguments in args" if space else "install it, or correct the command")
-        raise user.error(f"cannot run {what}: {error.strerror}; {fix}", type(error)) from None
+        raise user.error(f"cannot run {what}: {error.strerror}; {fix}") from None
     except ValueError:
-        raise user.error(
-            f"cannot pass args or env to {what}; remove NUL characters, and = from names", ValueError
-        ) from None
+        raise user.error(f"cannot pass args or env to {what}; remove NUL characters, and = from names") from None
     if code and len(output) <= _MAX_OUTPUT_BYTES:
         raise user.error(f"{what} failed with exit code {code}; see its message on stderr, and log in again")
     try:

@@ -141,6 +141,5 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
             await asyncio.to_thread(load_on_policy_loop)
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
-        also = [kind for kind in (OSError, ValueError) if isinstance(error, kind)]
-        raise user.error(f"auth-provider gave no token ({type(error).__name__}); log in again", *also) from None
+        raise user.error(f"auth-provider gave no token ({type(error).__name__}); log in again") from None
     return bearer(user, "the token of auth-provider", token)

@@ -142,16 +142,16 @@ class _Issuer:
         except aiohttp.ClientConnectorCertificateError as error:
             reason = getattr(error.certificate_error, "verify_message", "").rstrip(".")
             problem = f"the certificate of {where} is not trusted ({reason}); check {_AUTHORITY} and idp-issuer-url"
-            raise self._user.error(problem, OSError, ValueError) from None
+            raise self._user.error(problem) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or type(error).__name__
             problem = f"cannot reach {where}{' through the proxy' if proxy else ''}: {reason}; check idp-issuer-url"
-            raise self._user.error(problem, OSError) from None
+            raise self._user.error(problem) from None
 
     def _parse(self, source: str, text: str, base: URL | None = None) -> URL:
         url = route.parse_address(text, base)
         if url is None or url.scheme not in route.SCHEMES:
-            raise self._user.error(f"{source} is not an http or https address; check idp-issuer-url", ValueError)
+            raise self._user.error(f"{source} is not an http or https address; check idp-issuer-url")
         return url
 
 

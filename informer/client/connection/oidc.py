@@ -67,7 +67,7 @@ async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
     """
     config = _config(user)
     if "id-token" in config and not claims(config["id-token"]):
-        raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again", ValueError)
+        raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again")
     until = time.time() + (ahead if "refresh-token" in config else 0)
     chain = _chains.setdefault(_key(user, config), _Chain())
     # Also retry storing the tokens if the file lacked this user last time, because another program may have been
@@ -115,7 +115,7 @@ async def _renew(user: User, until: float) -> dict[str, str]:
         async with asyncio.timeout(_SECONDS):
             new = await issuer.refresh(user, config)
     except TimeoutError:
-        raise user.error(f"the issuer gave no answer within {_SECONDS:g} s; check idp-issuer-url", OSError) from None
+        raise user.error(f"the issuer gave no answer within {_SECONDS:g} s; check idp-issuer-url") from None
     if user.in_memory and not chain.newest and new.get("refresh-token") not in {None, config["refresh-token"]}:
         text = "the issuer has replaced the refresh-token, and only this process has the new one; log in again after a restart"
         _log.warning("%s", user.error(text))

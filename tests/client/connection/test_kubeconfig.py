@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import pickle
-import ssl
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +12,7 @@ import pytest
 from kubernetes_asyncio.config import ConfigException, incluster_config
 
 import informer.testing
-from informer import InformerError, connect
+from informer import ConfigError, connect
 from tests.kubeconfigs import NOWHERE, V1, data, failure, isolate, write
 
 AUTHORITY = Path(informer.testing.__file__).with_name("authority.pem")
@@ -184,40 +183,38 @@ async def test_malformed_file_is_named_in_the_error(tmp_path: Path, content: str
 
 
 BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
-    ("cluster", {"server": None}, "server is not set", ConfigException),
-    ("cluster", {"server": "localhost:1"}, "server is not an http or https address", ConfigException),
-    ("cluster", {"server": "https://me:s3cret@localhost:port"}, "server is not", ConfigException),
-    ("cluster", {"insecure-skip-tls-verify": "maybe"}, "insecure-skip-tls-verify: expected bool", TypeError),
-    ("cluster", {"certificate-authority": "missing"}, "cannot read certificate-authority /", ConfigException),
-    ("cluster", {"certificate-authority-data": "s3cret"}, "certificate-authority-data is not base64", ValueError),
-    ("cluster", {"certificate-authority-data": "s3cretAA"}, "holds no PEM certificate", ssl.SSLError),
-    ("cluster", {"tls-server-name": ".a"}, "tls-server-name is not a host name", ConfigException),
-    ("cluster", {"proxy-url": "socks5://me:s3cret@localhost:1"}, "proxy-url is a socks5 proxy", ConfigException),
-    ("cluster", {"proxy-url": "s3cret:s3cret@localhost"}, "proxy-url is not an address", ConfigException),
-    ("user", {"token": ["s3cret"]}, "token: expected str, got array", ConfigException),
-    ("user", {"token": "s3cret\nX: y"}, "token holds a line break", ConfigException),
-    ("user", {"tokenFile": "missing"}, "cannot read tokenFile /", FileNotFoundError),
-    ("user", {"tokenFile": os.devnull}, "is empty", ConfigException),
-    ("user", {"tokenFile": "eyJs3cret"}, "does not look like a path", ConfigException),
-    ("user", {"client-certificate": AUTHORITY}, "has no key", ssl.SSLError),
-    ("user", {"client-certificate": AUTHORITY, "client-key": "s3cret" * 60}, "cannot read client-key", OSError),
-    ("user", {"client-certificate": AUTHORITY, "client-key-data": "s3cretAA"}, "unencrypted key", ssl.SSLError),
-    ("user", {"as-groups": ["viewers"]}, "as-groups is set without a user", ConfigException),
-    ("user", {"as": "a", "as-groups": "viewers"}, "as-groups: expected array", ConfigException),
-    ("user", {"as": "a\r\nImpersonate-Group: b"}, "as holds a line break", ConfigException),
-    ("user", {"auth-provider": {"name": "azure"}}, "exec plugin", ConfigException),
-    ("user", {"auth-provider": {"name": "oidc", "config": {"id-token": "s3cret"}}}, "gave no token", ValueError),
-    ("user", {"exec": {"apiVersion": V1}}, "exec: object missing required field command", ConfigException),
-    ("user", {"exec": {"apiVersion": V1, "command": "./x s3cret"}}, "put its arguments in args", FileNotFoundError),
-    ("user", {"exec": {"apiVersion": V1, "command": "./x", "installHint": "get\nit"}}, "; get it", FileNotFoundError),
-    ("user", {"exec": {"apiVersion": V1, "command": "./x", "args": ["s3cret\0"]}}, "cannot pass args", ValueError),
+    ("cluster", {"server": None}, "server is not set"),
+    ("cluster", {"server": "localhost:1"}, "server is not an http or https address"),
+    ("cluster", {"server": "https://me:s3cret@localhost:port"}, "server is not"),
+    ("cluster", {"insecure-skip-tls-verify": "maybe"}, "insecure-skip-tls-verify: expected bool"),
+    ("cluster", {"certificate-authority": "missing"}, "cannot read certificate-authority /"),
+    ("cluster", {"certificate-authority-data": "s3cret"}, "certificate-authority-data is not base64"),
+    ("cluster", {"certificate-authority-data": "s3cretAA"}, "holds no PEM certificate"),
+    ("cluster", {"tls-server-name": ".a"}, "tls-server-name is not a host name"),
+    ("cluster", {"proxy-url": "socks5://me:s3cret@localhost:1"}, "proxy-url is a socks5 proxy"),
+    ("cluster", {"proxy-url": "s3cret:s3cret@localhost"}, "proxy-url is not an address"),
+    ("user", {"token": ["s3cret"]}, "token: expected str, got array"),
+    ("user", {"token": "s3cret\nX: y"}, "token holds a line break"),
+    ("user", {"tokenFile": "missing"}, "cannot read tokenFile /"),
+    ("user", {"tokenFile": os.devnull}, "is empty"),
+    ("user", {"tokenFile": "eyJs3cret"}, "does not look like a path"),
+    ("user", {"client-certificate": AUTHORITY}, "has no key"),
+    ("user", {"client-certificate": AUTHORITY, "client-key": "s3cret" * 60}, "cannot read client-key"),
+    ("user", {"client-certificate": AUTHORITY, "client-key-data": "s3cretAA"}, "unencrypted key"),
+    ("user", {"as-groups": ["viewers"]}, "as-groups is set without a user"),
+    ("user", {"as": "a", "as-groups": "viewers"}, "as-groups: expected array"),
+    ("user", {"as": "a\r\nImpersonate-Group: b"}, "as holds a line break"),
+    ("user", {"auth-provider": {"name": "azure"}}, "exec plugin"),
+    ("user", {"auth-provider": {"name": "oidc", "config": {"id-token": "s3cret"}}}, "gave no token"),
+    ("user", {"exec": {"apiVersion": V1}}, "exec: object missing required field command"),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x s3cret"}}, "put its arguments in args"),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x", "installHint": "get\nit"}}, "; get it"),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x", "args": ["s3cret\0"]}}, "cannot pass args"),
 ]
 
 
-@pytest.mark.parametrize(("part", "fields", "message", "kind"), BROKEN_FIELDS, ids=range(len(BROKEN_FIELDS)))
-async def test_invalid_field_is_named_in_the_error(
-    tmp_path: Path, part: str, fields: Any, message: str, kind: type[Exception]
-) -> None:
+@pytest.mark.parametrize(("part", "fields", "message"), BROKEN_FIELDS, ids=range(len(BROKEN_FIELDS)))
+async def test_invalid_field_is_named_in_the_error(tmp_path: Path, part: str, fields: Any, message: str) -> None:
     """When a cluster or user entry in a kubeconfig has an invalid field, `connect` should raise an error that names the
     entry and the field. The error should be catchable as kubernetes-asyncio's ConfigException.
     """
@@ -226,7 +223,7 @@ async def test_invalid_field_is_named_in_the_error(
     error = pickle.loads(pickle.dumps(await failure(path)))
     assert str(error).startswith(f"{part} c in {path}: ")
     assert message in str(error)
-    assert all(isinstance(error, one) for one in (kind, ConfigException, InformerError))
+    assert type(error).__bases__ == (ConfigError, ConfigException)
 
 
 async def test_unusable_path_is_rejected_without_leaking_content(

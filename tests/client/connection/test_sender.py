@@ -138,7 +138,7 @@ async def test_missing_token_file_raises_without_leaking_a_password(path):
     with pytest.raises(ConfigError) as caught:
         await open_sender(path).__aenter__()
     for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
-        assert isinstance(error, FileNotFoundError)
+        assert type(error) is ConfigError
         assert (str(error), error.__context__) == (str(expected.value), None)
     assert not any("s3cret" in repr(entry.locals) for entry in caught.traceback[1:])
 
