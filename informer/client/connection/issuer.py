@@ -7,7 +7,6 @@ quote the issuer's response, which may echo a secret.
 from __future__ import annotations
 
 import json
-import logging
 import ssl
 from collections.abc import Mapping
 from contextlib import suppress
@@ -26,8 +25,6 @@ from informer.client.connection.tokens import basic
 from informer.client.http import disconnects
 from informer.client.http.limited import LimitedBody
 from informer.core.errors import AnswerTooLargeError
-
-_log = logging.getLogger("informer.api")
 
 _AUTHORITY = "idp-certificate-authority"
 _MAX_ANSWER_BYTES = 1 << 20
@@ -78,7 +75,6 @@ def _trust(user: User, config: Mapping[str, str]) -> ssl.SSLContext:
     authority = read_pem(user, _AUTHORITY, path, config.get(f"{_AUTHORITY}-data"))
     tls = Tls(Cluster(user.title, user.file), authority, None, None)
     tls.close()
-    tls.context.hostname_checks_common_name = False
     return tls.context
 
 
@@ -130,8 +126,8 @@ class _Issuer:
     async def _send(self, url: URL, form: Mapping[str, str] | None, authorization: str) -> tuple[_Answer, str]:
         """Send one request. Return the response, and its Location header if it is a redirect."""
         where, proxy = f"the issuer {url.origin()}", route.proxy_of_environment(url)
-        if form and url.scheme == "http" and not route.is_loopback(url):
-            _log.warning("%s", self._user.error(f"{where} gets the refresh-token unencrypted; use https:"))
+        if route.is_unencrypted(url):  # Even the discovery document counts, because it says where the token goes.
+            raise self._user.error(f"{where} is unencrypted, which would expose the refresh-token; use https:")
         headers = {"Authorization": authorization} if authorization else {}
         options: dict[str, Any] = {"ssl": self._tls, "proxy": proxy, "allow_redirects": False, "headers": headers}
         try:

@@ -63,6 +63,13 @@ def is_loopback(server: URL) -> bool:
         return server.raw_host == "localhost"
 
 
+def is_unencrypted(url: URL, proxy: URL | None = None) -> bool:
+    """Return whether a request would leave this machine in plain text, on its way to the server or to the proxy."""
+    if url.scheme != "http":
+        return False
+    return not is_loopback(url) or (proxy is not None and not is_loopback(proxy))
+
+
 def parse_address(text: str, base: URL | None = None) -> URL | None:
     """Parse a URL, and return None if no request could be sent to it. A relative URL is resolved against `base`."""
     text = text.strip()

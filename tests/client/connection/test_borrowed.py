@@ -248,6 +248,7 @@ async def test_401_is_retried_with_a_new_token(server):
         ("IP:127.0.0.1", {"ssl_ca_cert": None}, False),
         ("IP:127.0.0.1", {"tls_server_name": "other.test"}, False),
         ("DNS:other.test", {}, False),
+        ("IP:127.0.0.1", {"tls_server_name": "front"}, False),  # the certificate's common name
         ("DNS:other.test", {"tls_server_name": "other.test"}, True),
         ("DNS:other.test", {"assert_hostname": False}, True),
         ("DNS:other.test", {"assert_hostname": False, "ssl_ca_cert": None}, False),

@@ -137,19 +137,32 @@ async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> 
         assert api.configuration.verify_ssl
 
 
-async def test_files_that_are_not_kubeconfigs_are_skipped(
-    pod: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("damage", ["base64", "manifest", "list", "false", "directory"])
+@pytest.mark.parametrize("others", [["production"], []], ids=["next file", "service account"])
+async def test_damaged_file_never_leads_to_another_cluster(
+    pod: Path, monkeypatch: pytest.MonkeyPatch, damage: str, others: list[str]
 ) -> None:
-    """When KUBECONFIG lists a file that is not a kubeconfig, such as a Pod manifest, `connect` should skip that file.
-    If no kubeconfig remains, it should fail instead of using the in-cluster config.
-    """
-    (pod / "manifest").write_text("kind: Pod")
+    """When a file in KUBECONFIG is not a kubeconfig, it should raise instead of using the next file or the pod's cluster."""
+    staging = pod / "staging"
+    if damage == "directory":
+        staging.mkdir()
+    else:
+        texts = {"base64": data(write(staging)), "manifest": "kind: Secret", "list": "[]", "false": "false"}
+        staging.write_text(texts[damage])
+    write(pod / "production", production={})
     monkeypatch.chdir(pod)
-    monkeypatch.setenv("KUBECONFIG", os.pathsep.join([".", "token", "manifest", "config"]))
-    assert "is not a kubeconfig" in str(await failure())
-    write(pod / "config", me={"token": 1234})
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(["staging", *others]))
+    assert "staging" in str(await failure())
+
+
+async def test_missing_and_empty_files_are_skipped(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When files in KUBECONFIG are missing, empty or only a comment, it should use the next file, as kubectl does."""
+    (tmp_path / "empty").touch()
+    (tmp_path / "comment").write_text("# nothing yet\n")
+    write(tmp_path / "config", me={"token": 1234})
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(["missing", "empty", "comment", "config"]))
     assert await chosen() == ("me", NOWHERE, "Bearer 1234", "default")
-    assert caplog.text.count("is not a kubeconfig") == 3
 
 
 BROKEN_FILES = [
@@ -190,6 +203,11 @@ BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
     ("cluster", {"certificate-authority": "missing"}, "cannot read certificate-authority /"),
     ("cluster", {"certificate-authority-data": "s3cret"}, "certificate-authority-data is not base64"),
     ("cluster", {"certificate-authority-data": "s3cretAA"}, "holds no PEM certificate"),
+    (
+        "cluster",
+        {"certificate-authority": AUTHORITY, "insecure-skip-tls-verify": True},
+        "would disable certificate-auth",
+    ),
     ("cluster", {"tls-server-name": ".a"}, "tls-server-name is not a host name"),
     ("cluster", {"proxy-url": "socks5://me:s3cret@localhost:1"}, "proxy-url is a socks5 proxy"),
     ("cluster", {"proxy-url": "s3cret:s3cret@localhost"}, "proxy-url is not an address"),
@@ -240,8 +258,24 @@ async def test_unusable_path_is_rejected_without_leaking_content(
         await failure()
 
 
-async def test_unsafe_kubeconfig_connects_with_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """When a kubeconfig is usable but questionable (for example, it sends credentials over plain HTTP to a remote host,
+@pytest.mark.parametrize(
+    ("cluster", "token"),
+    [
+        ({"server": "http://localhost:1"}, "Bearer t"),
+        ({"server": "http://[::1]:1", "proxy-url": "http://127.0.0.1:1"}, "Bearer t"),
+        ({"server": "http://localhost:1", "proxy-url": "http://proxy.test"}, None),
+        ({"server": "http://localhost.test"}, None),
+    ],
+)
+async def test_token_is_used_without_tls_only_on_loopback(tmp_path: Path, cluster: Any, token: str | None) -> None:
+    """When a server begins with `http:`, it should use the token only if both the server and its proxy are local."""
+    assert (await chosen(write(tmp_path / "config", cluster, me={"token": "t"})))[2] == token
+
+
+async def test_questionable_kubeconfig_connects_with_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a kubeconfig is usable but questionable (for example, it has credentials for a remote `http:` server,
     or its context names an undefined user), it should be accepted with a warning that contains no secret.
     """
     path = tmp_path / "config"
@@ -249,12 +283,11 @@ async def test_unsafe_kubeconfig_connects_with_a_warning(tmp_path: Path, caplog:
     await chosen(write(path, "http://cluster.test"))
     assert caplog.messages == []
     assert (await chosen(write(path, "http://me:s3cret@cluster.test/a")))[1] == "http://cluster.test/a"
-    await chosen(write(path, {"server": NOWHERE, "insecure-skip-tls-verify": True, "certificate-authority": AUTHORITY}))
     path.write_text(write(path).read_text().replace('"user": "me"', '"user": "you"'))
     await chosen(path)
     await chosen(write(path, me={"token": "s3cret", "exec": {"apiVersion": V1, "command": "./x"}}))
     for message, expected in zip(
-        caplog.messages, ("unencrypted", "overrides", "no user you", "exec is not run"), strict=True
+        caplog.messages, ("no credentials are sent; use https:", "no user you", "exec is not run"), strict=True
     ):
         assert expected in message
     assert "s3cret" not in caplog.text
