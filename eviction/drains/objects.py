@@ -189,6 +189,7 @@ class Pod(_Fields, frozen=True):
 class _NodeMetadata(_Fields, frozen=True):
     name: str
     uid: str
+    resource_version: str = ""
 
 
 class _NodeSpec(_Fields, frozen=True):

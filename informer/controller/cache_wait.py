@@ -17,6 +17,7 @@ from informer.core.objects import KubeObject
 from informer.core.selectors import compile_field_selector, field_terms
 from informer.core.versions import is_decimal, is_older
 from informer.informers import waiting
+from informer.informers.scope import Scope
 from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher.source_info import Origin
 
@@ -31,23 +32,42 @@ def is_terminating(obj: object) -> bool:
 
 async def wait_until_seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
     """Wait until an informer's cache has seen the writes. Writes to objects that it does not watch are ignored."""
-    resource = informer.resource
     for write in reversed(writes):  # once the last write has arrived, the earlier ones usually need no wait
-        if (write.resource.group, write.resource.plural) != (resource.group, resource.plural):
+        scope = _readable_scope(informer, write)
+        if scope is None:
             continue
-        scope = scope_of(informer, write.key.rpartition("/")[0])
-        if scope is None or (not scope.cache.synced and scope.last_error is not None):
-            continue  # there is no readable cache, so no reconcile can read a stale state from it
         with suppress(ValueError, InformerError):  # the informer has stopped watching this namespace
             if write.object is None or write.removed:
                 await waiting.for_object(scope, write.key, partial(_is_deleted, scope.cache, write), None)
-            elif is_decimal(write.version):  # other resourceVersions cannot be compared
-                if scope.cache.reached(int(write.version)):
-                    continue
-                # Also wait if the key is cached but the response does not match the selector. The response may be a
-                # Scale, which has no labels, or the write may have moved the object out of the selector.
-                if write.key in scope.cache.state.items or _selects(informer, scope.info.origin, write):
-                    await scope.cache.wait_for_version(int(write.version))
+            elif _is_pending(informer, scope, write):
+                await scope.cache.wait_for_version(int(write.version))
+
+
+def is_unseen(informers: Sequence[SharedInformer[Any]], create: Write) -> bool:
+    """Return whether any informer has yet to receive an object that was created."""
+    scopes = ((informer, _readable_scope(informer, create)) for informer in informers)
+    return any(scope is not None and _is_pending(informer, scope, create) for informer, scope in scopes)
+
+
+def _readable_scope(informer: SharedInformer[Any], write: Write) -> Scope[Any] | None:
+    """Return the part of an informer from which a reconcile could read a stale state of a written object, if any."""
+    if (write.resource.group, write.resource.plural) != (informer.resource.group, informer.resource.plural):
+        return None
+    scope = scope_of(informer, write.key.rpartition("/")[0])
+    if scope is None or (not scope.cache.synced and scope.last_error is not None):
+        return None
+    return scope
+
+
+def _is_pending(informer: SharedInformer[Any], scope: Scope[Any], write: Write) -> bool:
+    """Return whether a cache will receive a write that is not a deletion, and has not received it yet."""
+    if not is_decimal(write.version):  # other resourceVersions cannot be compared
+        return False
+    if scope.cache.ended or scope.cache.reached(int(write.version)):
+        return False
+    # A cached key counts even if the response does not match the selector. The response may be a Scale, which has no
+    # labels, or the write may have moved the object out of the selector.
+    return write.key in scope.cache.state.items or _selects(informer, scope.info.origin, write)
 
 
 def _selects(informer: SharedInformer[Any], origin: Origin, write: Write) -> bool:

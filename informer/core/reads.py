@@ -47,10 +47,12 @@ class Read(NamedTuple):
     Attributes:
         state: The object.
         is_live: The state is a response of the API server, so no informer has stripped any field from it.
+        is_result: A write has returned the state, so the caller may never have looked at it.
     """
 
     state: KubeObject
     is_live: bool
+    is_result: bool
 
 
 class Reads:
@@ -73,10 +75,10 @@ class Reads:
 
     # ------------------------------------------------------------------ recording
 
-    def add(self, resource: Resource, key: str, obj: object, *, is_live: bool = False) -> None:
-        """Record an object that the caller has read by name, or has received as its argument."""
+    def add(self, resource: Resource, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
+        """Record an object that the caller has read by name, or has received as its argument or from a write."""
         if self._is_open:
-            self._of(resource).add(resource.version, key, obj, is_live=is_live)
+            self._of(resource).add(resource.version, key, obj, is_live=is_live, is_result=is_result)
 
     def add_listing(self, resource: Resource, listing: Collection[Listed]) -> None:
         """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
@@ -128,13 +130,13 @@ class _ResourceReads:
         self._unindexed: list[tuple[str, Collection[Listed]]] = []
         self._unindexed_size = 0
 
-    def add(self, version: str, key: str, obj: object, *, is_live: bool) -> None:
+    def add(self, version: str, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
         if not isinstance(obj, KubeObject):
             return  # a quarantined object, or the result of an informer's `decode`
         reads = self.states.setdefault((version, key), [])
-        if reads and reads[-1].state is obj:
+        if reads and reads[-1].state is obj and (is_result or not reads[-1].is_result):
             return
-        reads.append(Read(obj, is_live))
+        reads.append(Read(obj, is_live, is_result))
         if len(reads) > _MAX_STATES:
             del reads[1]
 
@@ -153,7 +155,7 @@ class _ResourceReads:
                 if id(entry) not in indexed:
                     indexed.add(id(entry))
                     self.listed_uids[entry.key] = entry.uid
-                    self.add(version, entry.key, entry.object, is_live=False)
+                    self.add(version, entry.key, entry.object)
 
 
 current_reads: ContextVar[Reads | None] = ContextVar("informer_reads", default=None)

@@ -49,8 +49,8 @@ async def test_replace_removes_concurrently_added_fields(server):
 
 
 async def test_patches_succeed_on_a_constantly_changing_object(server):
-    """When a reconcile patches a status field and then the finalizers of its object, both patches should succeed even
-    if another client edits the spec just before every PATCH request.
+    """When another client edits the spec just before each PATCH request, a patch of a status field should succeed all
+    the same. A patch of the finalizers, which replaces a list, should keep trying until those edits pause.
     """
 
     async def change(_exchange, proceed):
@@ -59,6 +59,8 @@ async def test_patches_succeed_on_a_constantly_changing_object(server):
 
     async def act(_, context):
         await context.patch_status({"other": 2})
+        server.faults.clear()
+        server.faults.add(match("patch", WEBSITES), change, times=35)
         return await context.patch({"metadata": {"finalizers": ["example.test/f"]}})
 
     server.faults.add(match("patch", WEBSITES), change, times=None)

@@ -57,7 +57,7 @@ async def written_back(server, spec_class: type, spec: Any, change, call: str = 
     async def act(site, context):
         change(site.spec)
         if call == "apply":
-            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": site.spec})
+            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": site.spec}, adopt=True)
         else:
             await context.patch({"spec": site.spec})
 

@@ -21,6 +21,7 @@ from eviction.decide.refusal import Refusal
 from eviction.decide.status import MAX_RETRY_AFTER
 from eviction.drains.objects import NODES, PODS, Node, Pod, PodList, decode_pod, require_node_name
 from eviction.send.request import delete_pod, post_eviction
+from informer.client.announcements import Announcement, announce
 from informer.client.http.single_request import exchange
 from informer.client.http.transport import errors_as_api_error
 from informer.client.lister_watcher import ApiListerWatcher
@@ -75,6 +76,8 @@ async def read_node(client: Client, name: str) -> tuple[Node, float]:
 
 async def set_cordoned(client: Client, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
     """Cordon or uncordon a node. Return the updated node, and the API server's current time as a Unix timestamp."""
+    if not dry_run:
+        announce(client.api, Announcement(NODES, require_node_name(name)))  # the request may be stored even if it fails
     node, server_time = await _node_request(
         client,
         "PATCH",
@@ -85,6 +88,8 @@ async def set_cordoned(client: Client, name: str, *, cordoned: bool, dry_run: bo
         # writes own.
         query={"fieldManager": "kube-informer-cordon"} | ({"dryRun": "All"} if dry_run else {}),
     )
+    if not dry_run:
+        announce(client.api, Announcement(NODES, name, node.metadata.uid, node.metadata.resource_version))
     if node.spec.unschedulable != cordoned:
         raise ApiError(
             f"patch node {name}: an admission webhook or policy resets spec.unschedulable", reason=CORDON_UNDONE

@@ -40,6 +40,7 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     # This comes before the request, so that an unusable model is rejected even while the object does not exist.
     reader = None if model is None else _reader(reconcile.writer, resource, model)
     obj = await _fetch(reconcile.writer, resource, key)
+    reconcile.observed.on_get(resource, key, obj)
     # The state of the reconciled object must stay the one that the reconcile function was given. `patch(exact=True)`
     # depends on it, and another writer's changes would otherwise look like changes that the caller reverts.
     if not reconcile.is_reconciled(resource, key):

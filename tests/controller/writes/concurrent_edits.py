@@ -119,10 +119,11 @@ class ConcurrentEdits:
             await self.write_as(form, site, part, field)
         except ApiError as error:
             has_cause = self.other_has_written or (form == "whole" and self.spec_was_written)
-            if not (error.status == 409 and form in {"whole", "exact"} and has_cause):
+            undoes_list = field == "ports" and (part, field) in self.unseen
+            if not (error.status == 409 and (undoes_list or (form in {"whole", "exact"} and has_cause))):
                 raise
             return
-        assert form != "exact" or (part, field) not in self.unseen, self.steps
+        assert (form != "exact" and field != "ports") or (part, field) not in self.unseen, self.steps
         self.site = site
         self.expected[part][field] = value
         self.unseen.discard((part, field))

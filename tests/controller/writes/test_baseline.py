@@ -17,7 +17,7 @@ from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes.concurrent_edits import INITIAL, ConcurrentEdits, site_model
 from tests.controller.writes.stepping import before_writes, is_write, touch
-from tests.controller.writes.test_instances import WEB, create, with_containers
+from tests.controller.writes.test_instances import WEB, create
 from tests.controller.writes.test_no_write_is_lost import DEPLOYMENTS, holding_events
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled, run
@@ -232,21 +232,6 @@ async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_remove
             await context.patch({"spec": site.spec})
 
     assert (await reconciled(server, Site, INITIAL, act))["spec"] == {"size": 1, "weight": 1, "limit": 5}
-
-
-async def test_list_items_keep_the_latest_undeclared_fields(server):
-    """When a reconcile patches a container's image through an attrs class that has no `args` attribute, the container
-    should keep its `args`, including a recent change to them by another client.
-    """
-
-    async def act(site, context):
-        edit(server, spec={"containers": [WEB | {"args": ["--new"]}]})
-        await context.patch_status({}, READY)
-        site.spec.containers[0].image = "web:2"
-        await context.patch({"spec": site.spec})
-
-    found = await reconciled(server, with_containers("attrs", name=(str, REQUIRED))[0], {"containers": [WEB]}, act)
-    assert found["spec"]["containers"] == [WEB | {"image": "web:2", "args": ["--new"]}]
 
 
 @pytest.mark.parametrize("replace", [True, False])

@@ -262,6 +262,7 @@ async def test_retry_returns_the_object_that_a_failed_create_stored(server, answ
             await step(creating())
         made = await step(creating())
         assert (step.requests, [made.name], bool(made.uid)) == (f"create 409, {read}", names(server), True)
+        server.patch(CONFIG_MAPS, made.name, {"data": {"seen": "yes"}}, namespace="shop")
         await step(creating())
     assert len(names(server)) == 2
 

@@ -140,7 +140,7 @@ async def test_explicit_json_key_is_never_respelled(server):
     assert found["spec"] == {"PodIP": "old", "podIP": "new"}
 
 
-@pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
+@pytest.mark.parametrize("case", ["given", "copy", "new"])
 async def test_spec_none_removes_the_spec_only_in_the_reconciled_object_or_a_copy(server, case):
     """When `Context.patch` is given an attrs object with `spec=None`, it should remove the spec only if that is the
     object that the reconcile received, or one with the same UID. Otherwise None should mean "leave unchanged".
@@ -152,7 +152,7 @@ async def test_spec_none_removes_the_spec_only_in_the_reconciled_object_or_a_cop
         if case == "given":
             site.metadata, site.spec = {"labels": {"a": "b"}}, None
         else:
-            uid = {"copy": {"uid": context.object.uid}, "new": {}, "copy of another object": {"uid": "other"}}[case]
+            uid = {"uid": context.object.uid} if case == "copy" else {}
             site = model(metadata={"labels": {"a": "b"}} | uid)
         await context.patch(site)
 

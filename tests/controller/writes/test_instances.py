@@ -234,7 +234,8 @@ async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
     async def act(site, context):
         web, proxy = site.spec.containers
         spec = replaced(site.spec, containers=[container(name="new", image="1"), proxy, replaced(web, image="web:2")])
-        await getattr(context, call)(*[WEBSITES] * (call == "apply"), {"metadata": {"name": "a"}, "spec": spec})
+        body = {"metadata": {"name": "a"}, "spec": spec}
+        await (context.apply(WEBSITES, body, adopt=True) if call == "apply" else context.patch(body))
 
     found = await run(server, model, act)
     assert found["spec"]["containers"] == [{"name": "new", "image": "1"}, PROXY, WEB | {"image": "web:2"}]

@@ -10,7 +10,7 @@ PREFIX = "informer.controller.writes."
 LAYERS = [
     ["__init__", "conditions", "events", "managed_fields"],
     ["noop", "send"],
-    ["baseline", "observed_state", "record"],
+    ["baseline", "observed_state", "own_changes", "record"],
     ["calls"],
     ["reconcile_writer"],
     ["encode", "migration", "ownership"],

@@ -34,7 +34,7 @@ async def test_incomplete_object_from_the_caller_does_not_cause_a_skipped_patch(
         await context.patch({"spec": {"size": None}})
 
     async with stepping(server) as step:
-        assert await step.sends(act) == "patch"
+        assert await step.sends(act) == "patch! 409, list, patch!"
 
 
 async def test_out_of_order_responses_do_not_cause_a_skipped_write(server):

@@ -49,7 +49,7 @@ async def test_warning_names_the_unsent_field_once(server, library, part, caplog
     assert "ignore this warning" in warning
 
 
-@pytest.mark.parametrize("shown_by", ["get", "response", "edit"])
+@pytest.mark.parametrize("shown_by", ["response", "edit"])
 async def test_warning_while_the_cache_lags(server, shown_by, caplog):
     """When only a request of the reconcile has shown the newer value, the patch should still warn."""
 
@@ -59,7 +59,7 @@ async def test_warning_while_the_cache_lags(server, shown_by, caplog):
                 await context.edit(WEBSITES, "a", setting(size=2), model=Site)
             else:
                 other_client(server, spec={"size": 2})
-                await (context.get(WEBSITES, "a", model=Site) if shown_by == "get" else context.patch_status({}, READY))
+                await context.patch_status({}, READY)
             await context.patch({"spec": site.spec})
 
     await reconciled(server, Site, INITIAL, act)

@@ -122,23 +122,6 @@ async def test_two_status_patches_in_one_reconcile_can_share_a_resource_version(
     assert (await reconciled(server, Site, {}, act))["status"] == {"size": 3}
 
 
-@pytest.mark.parametrize("form", ["dict", "instance"])
-@pytest.mark.parametrize("conditions", [(), (READY,)])
-async def test_status_patch_with_a_stale_copy_of_the_metadata_does_not_conflict(server, form, conditions):
-    """When a reconcile copies an object's whole metadata into a status patch, and another client has since edited a
-    different status field, the patch should succeed despite its stale resourceVersion and keep that edit.
-    """
-
-    async def act(site, context):
-        edit_status(server, weight=7)
-        site.status.size = 2
-        patch = site if form == "instance" else {"metadata": context.object["metadata"], "status": {"size": 2}}
-        await context.patch_object(WEBSITES, "a", patch, *conditions, subresource="status")
-
-    status = (await reconciled(server, Site, {}, act, {"size": 1}))["status"]
-    assert (status["size"], status["weight"]) == (2, 7)
-
-
 @pytest.mark.parametrize(("part", "subresource"), [("spec", ""), ("status", "status")])
 async def test_patch_with_another_uid_conflicts(server, part, subresource):
     """When `Context.patch_object` is given a patch whose `metadata.uid` differs from the target object's UID, it should

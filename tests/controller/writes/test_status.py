@@ -36,6 +36,11 @@ def reporting(patch, *conditions, **options):
     return lambda context: context.patch_object(POOLS, "p", patch, *conditions, subresource="status", **options)
 
 
+async def reading_and_reporting(context):
+    await context.get(POOLS, "p")
+    return await reporting({}, READY)(context)
+
+
 # ---------------------------------------------------------------------- conditions on another object
 
 
@@ -50,13 +55,13 @@ def reporting(patch, *conditions, **options):
 )
 async def test_conditions_are_merged_into_another_objects_status(server, setup, first, again):
     """When `patch_object` sets a condition on an object other than the one being reconciled, it should fill in
-    lastTransitionTime and observedGeneration, and keep the other conditions. Repeating the call should send no patch.
+    lastTransitionTime, and keep the other conditions. Repeating the call should send no patch.
     """
     async with stepping(server, setup) as step:
         assert [await step.sends(reporting({"status": {"size": 1}}, READY)) for _ in range(2)] == [first, again]
     theirs, ours = status_of(server)["conditions"]
     assert (theirs, status_of(server)["size"], bool(ours.pop("lastTransitionTime"))) == (THEIRS, 1, True)
-    assert ours == {"type": "Ready", "status": "True", "reason": "Fine", "message": "", "observedGeneration": 1}
+    assert ours == {"type": "Ready", "status": "True", "reason": "Fine", "message": ""}
 
 
 async def test_condition_can_be_set_with_an_otherwise_empty_status_patch(server):
@@ -81,7 +86,7 @@ async def test_retry_keeps_new_conditions_and_the_observed_generation(server, se
     change = {"spec": {"size": 2}, "status": {"conditions": [THEIRS, THEIRS | {"type": "New"}]}}
     before_writes(server, lambda: server.patch(POOLS, "p", change, namespace="shop"), name="p")
     async with stepping(server, setup) as step:
-        result = await step(reporting({}, READY))
+        result = await step(reading_and_reporting)
     conditions = result["status"]["conditions"]
     assert [one["type"] for one in conditions] == ["Scaled", "New", "Ready"]
     assert (result.metadata.generation, conditions[-1]["observedGeneration"]) == (2, 1)
@@ -260,7 +265,7 @@ async def test_observed_generation_comes_from_the_patched_object(server):
     """
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:
-        assert (await step(reporting({}, READY)))["status"]["conditions"][-1]["observedGeneration"] == 2
+        assert (await step(reading_and_reporting))["status"]["conditions"][-1]["observedGeneration"] == 2
 
 
 # ---------------------------------------------------------------------- a condition in place of the status

@@ -85,6 +85,9 @@ class Edit(MergePatch):
         self.reconcile.writer.count(self.resource, patch_verb(self.subresource), "skipped")
         return attempt.before
 
+    async def check_lists(self, attempt: Attempt) -> None:
+        """Check nothing, because the function has seen the lists of the state in the precondition."""
+
     async def request(self, attempt: Attempt) -> Request:
         """Ask the server to reject a field that it would prune, such as one whose key was guessed wrongly."""
         request = await super().request(attempt)

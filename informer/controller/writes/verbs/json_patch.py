@@ -16,10 +16,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from informer.codec.json_equality import canonical_json, json_equal
-from informer.codec.json_patch import Operation, PatchError, Steps, json_patch
+from informer.codec.json_patch import Operation, PatchError, Steps, json_patch, steps_of
 from informer.controller.writes.encode.operations import Operations
 from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.noop import merge_patch
+from informer.controller.writes.ownership.replaced_lists import Replaced
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.request import Request
 from informer.controller.writes.verb import Attempt, Base
@@ -27,6 +28,7 @@ from informer.controller.writes.verbs.patch import MergePatch, ObjectPatch, Scal
 from informer.controller.writes.verbs.status import PlainStatusPatch
 from informer.core.errors import ApiError, ContentNotKeptError
 from informer.core.objects import KubeObject
+from informer.core.problems import Path
 from informer.core.resource import Resource
 
 _COLLECTOR_FIELDS = ("ownerReferences", "finalizers")
@@ -122,6 +124,23 @@ class _JsonPatch(MergePatch):
         if result is None:
             return False  # the server must get the chance to reject the patch
         return json_equal(result, state.to_dict()) or self._was_futile(state, patch)
+
+    # ------------------------------------------------------------------ stage 3: check ownership
+
+    def _replaced_fields(self, attempt: Attempt) -> Replaced:  # noqa: ARG002 - of the interface
+        """Return what the operations set or remove, unless a `test` or a resourceVersion of the caller protects it."""
+        operations = self._operations
+        if _RESOURCE_VERSION in operations.mentioned:
+            return {}
+        replaced: dict[Path, Any] = {}
+        tested: list[Steps] = []
+        for operation in operations.items:
+            path = steps_of(operation["path"])
+            if operation["op"] == "test":
+                tested.append(path)
+            elif _overwrites(operation["op"], path) and not any(path[: len(one)] == one for one in tested):
+                replaced[path] = operation.get("value")
+        return replaced
 
     # ------------------------------------------------------------------ stage 4: send
 
@@ -236,6 +255,13 @@ def _content(state: Base) -> dict[str, Any]:
         return state.to_dict()
     except ContentNotKeptError:
         return {}
+
+
+def _overwrites(op: str, path: Steps) -> bool:
+    """Return whether an operation discards the value at its path. An `add` to a list inserts an item instead."""
+    if op == "add":
+        return not (path and (path[-1] == "-" or path[-1].isdecimal()))
+    return op in {"replace", "remove"}
 
 
 def _has_field(state: Base, field: Steps) -> bool:

@@ -1,0 +1,302 @@
+"""Writes that replace a list which another client changes too."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from informer import ApiError, KubeObject
+from informer.controller import Condition
+from informer.testing import match
+from tests.controller.operating import WEBSITES, once, owning, website
+from tests.controller.writes.stepping import BROKEN, before_writes, stepping
+from tests.controller.writes.test_status import POOLS
+
+
+@pytest.fixture(autouse=True)
+def objects(server):
+    server.add_resource(POOLS)
+    server.create(WEBSITES, website(items=["old"]) | {"status": {"items": ["old"]}})
+    server.create(POOLS, website(items=["old"]) | {"status": {"items": ["old"]}})
+
+
+def set_items(server, items, part="spec", resource=WEBSITES):
+    """Change the list as another client, whose write no cache gets to see."""
+    with server.drop_events():
+        server.patch(resource, "a", {part: {"items": items}}, namespace="shop")
+
+
+def items_of(server, part="spec", resource=WEBSITES):
+    return server.get(resource, "a", namespace="shop").get(part, {}).get("items")
+
+
+def json_patch(context, *operations, **options):
+    operations = [dict(zip(("op", "path", "value"), one, strict=False)) for one in operations]
+    return context.json_patch(WEBSITES, "a", operations, **options)
+
+
+REPLACING = {
+    "patch": ("spec", lambda context, items: context.patch({"spec": {"items": items}})),
+    "status": ("status", lambda context, items: context.patch_status({"items": items})),
+    "status with replace": ("status", lambda context, items: context.patch_status({"items": items}, replace=True)),
+    "plain status": (
+        "status",
+        lambda context, items: context.patch_object(WEBSITES, "a", {"status": {"items": items}}, subresource="status"),
+    ),
+    "JSON Patch": ("spec", lambda context, items: json_patch(context, ("add", "/spec/items", items))),
+    "JSON Patch of the parent": (
+        "spec",
+        lambda context, items: json_patch(
+            context, ("test", "/kind", "Website"), ("replace", "/spec", {"items": items})
+        ),
+    ),
+    "JSON Patch of the status": (
+        "status",
+        lambda context, items: json_patch(context, ("replace", "/status/items", items), subresource="status"),
+    ),
+}
+
+
+@pytest.mark.parametrize("theirs", [["old", "theirs"], []], ids=["added", "removed"])
+@pytest.mark.parametrize("moment", ["unseen", "cached", "in a response", "in flight"])
+@pytest.mark.parametrize("call", REPLACING)
+async def test_patch_that_would_undo_a_change_to_a_list_conflicts(server, call, moment, theirs):
+    """When another client has added or removed an item since the reconcile read a list, a patch that would undo that
+    should fail with 409 and store nothing, even if the cache or an unrelated response has shown the change since.
+    """
+    part, write = REPLACING[call]
+
+    async def act(obj, context):
+        if moment == "in flight":
+            before_writes(server, lambda: set_items(server, theirs, part))
+        elif moment == "cached":
+            server.patch(WEBSITES, "a", {part: {"items": theirs}}, namespace="shop")
+            await asyncio.sleep(1)
+        else:
+            set_items(server, theirs, part)
+        if moment == "in a response":
+            await context.patch({"metadata": {"labels": {"a": "b"}}})
+        await write(context, [*obj[part]["items"], "mine"])
+
+    with pytest.raises(ApiError, match=rf"409.*changed {part}\.items .*context\.edit"):
+        await once(server, act)
+    assert items_of(server, part) == theirs
+
+
+@pytest.mark.parametrize("read", ["get", "lister.get", "list", "index", "metadata cache and get", "result of a write"])
+async def test_every_read_of_another_object_counts(server, read):
+    """When a reconcile has got another object in any way, a patch of its list should not drop a newer item."""
+    informers = []
+
+    def setup(manager, _controller):
+        if read not in {"get", "result of a write"}:
+            informers.append(manager.factory.informer(POOLS, metadata_only=read.startswith("metadata")))
+            informers[0].add_index("all", lambda _pool: ["yes"])
+
+    async def act(_, context):
+        match read:
+            case "lister.get":
+                pool = informers[0].lister.get("shop/a")
+            case "list":
+                (pool,) = informers[0].lister.list()
+            case "index":
+                (pool,) = informers[0].lister.by_index("all", "yes")
+            case "result of a write":
+                pool = await context.patch_object(POOLS, "a", {"spec": {"size": 1}})
+            case _:
+                pool = await context.get(POOLS, "a")
+        set_items(server, ["old", "theirs"], resource=POOLS)
+        await context.patch_object(POOLS, "a", {"spec": {"items": [*pool["spec"]["items"], "mine"]}})
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act, setup)
+    assert items_of(server, resource=POOLS) == ["old", "theirs"]
+
+
+@pytest.mark.parametrize(
+    ("before", "write"),
+    [
+        (["old"], lambda context: context.patch({"spec": {"items": None}})),
+        (None, lambda context: context.patch({"spec": {"items": None, "size": 1}})),
+        (None, lambda context: context.patch({"spec": {"items": ["mine"]}})),
+        (["old"], lambda context: context.patch({"spec": None})),
+        (["old"], lambda context: json_patch(context, ("remove", "/spec/items"))),
+    ],
+)
+async def test_removed_or_new_list_counts(server, before, write):
+    """When a patch removes a list or its parent, or creates a list, it should not drop an item that was just added."""
+    set_items(server, before)
+
+    async def act(_, context):
+        set_items(server, [*(before or ()), "theirs"])
+        await write(context)
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+    assert "theirs" in items_of(server)
+
+
+async def test_list_inside_an_item_counts(server):
+    """When a JSON Patch replaces a list inside a list item, it should not drop a newer item of that list."""
+    set_items(server, [{"args": ["a"]}])
+
+    async def act(_, context):
+        set_items(server, [{"args": ["a", "theirs"]}])
+        await json_patch(context, ("replace", "/spec/items/0/args", ["a", "mine"]))
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+
+
+@pytest.mark.parametrize("call", REPLACING)
+async def test_patch_that_undoes_nothing_is_stored(server, call):
+    """When the reconcile reads a list again and keeps the other client's item, and that client then changes only
+    another field, the patch should be stored.
+    """
+    part, write = REPLACING[call]
+
+    async def act(_, context):
+        set_items(server, ["old", "theirs"], part)
+        await context.get(WEBSITES, "a")
+        before_writes(server, lambda: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"))
+        await write(context, ["theirs", "mine"])
+
+    await once(server, act)
+    assert items_of(server, part) == ["theirs", "mine"]
+
+
+def adding(obj):
+    obj["spec"]["items"] = ["temporary"]
+    return obj
+
+
+@pytest.mark.parametrize("first", ["edit", "patch", "append", "apply", "lost response"])
+async def test_own_changes_can_be_undone(server, first):
+    """When a reconcile changes a list and then patches a fixed list, its own change should cause no conflict."""
+
+    async def stored_but_failed(exchange, proceed):
+        set_items(server, ["temporary"])
+        await BROKEN(exchange, proceed)
+
+    async def act(_, context):
+        match first:
+            case "edit":
+                await context.edit(WEBSITES, "a", adding)
+            case "patch":
+                await context.patch({"spec": {"items": ["temporary"]}})
+            case "append":
+                await json_patch(context, ("add", "/spec/items/-", "temporary"))
+            case "apply":
+                await context.apply(WEBSITES, website(items=["temporary"]), adopt=True)
+            case _:
+                server.faults.add(match("patch"), stored_but_failed)
+                with pytest.raises(ApiError, match="500"):
+                    await context.patch({"spec": {"items": ["temporary"]}})
+        await context.patch({"spec": {"items": ["old"]}})
+
+    await once(server, act)
+    assert items_of(server) == ["old"]
+
+
+@pytest.mark.parametrize("first", ["edit", "append"])
+async def test_own_change_does_not_hide_another_clients(server, first):
+    """When the reconcile's own addition has kept another client's new item, a later patch should still not drop it."""
+
+    def appending(obj):
+        obj["spec"]["items"].append("mine")
+        return obj
+
+    async def act(_, context):
+        set_items(server, ["old", "theirs"])
+        if first == "edit":
+            await context.edit(WEBSITES, "a", appending)
+        else:
+            await json_patch(context, ("add", "/spec/items/-", "mine"))
+        await context.patch({"spec": {"items": ["old"]}})
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+    assert items_of(server) == ["old", "theirs", "mine"]
+
+
+async def test_requests_for_lists(server):
+    """When a list is unchanged, was never read, or is merged or appended to, it should cost no further request."""
+    ready = Condition("Ready", True, "Fine")
+
+    async def merging(context):
+        with server.drop_events():
+            server.patch(WEBSITES, "a", {"status": {"conditions": [{"type": "Theirs"}]}}, namespace="shop")
+        await context.patch_status({}, ready)
+
+    async with stepping(server) as step:
+        assert await step.sends(lambda context: context.patch({"spec": {"items": ["old"]}})) == ""
+        assert await step.sends(lambda context: context.patch({"spec": {"items": ["new"]}})) == "patch!"
+        assert await step.sends(lambda context: json_patch(context, ("add", "/spec/items/-", "x"))) == "patch"
+        assert await step.sends(lambda context: context.patch_object(POOLS, "a", {"spec": {"items": []}})) == "patch"
+        assert await step.sends(merging) == "patch! 409, list, patch!"
+
+
+async def test_list_that_decode_has_dropped_is_no_conflict(server):
+    """When an informer's `decode` drops a list, a reconcile that writes twice should be able to replace that list."""
+
+    def without_spec(obj):
+        return KubeObject.parse(json.dumps({"metadata": obj["metadata"]}).encode())
+
+    informers = []
+
+    async def act(_, context):
+        informers[0].lister.get("shop/a")
+        await context.patch_object(POOLS, "a", {"metadata": {"labels": {"a": "b"}}})
+        await context.patch_object(POOLS, "a", {"spec": {"items": ["new"]}})
+
+    await once(server, act, lambda manager, _: informers.append(manager.factory.informer(POOLS, decode=without_spec)))
+    assert items_of(server, resource=POOLS) == ["new"]
+
+
+# ---------------------------------------------------------------------- server-side apply
+
+
+def applying(items, **options):
+    return lambda context: context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"items": items}}, **options)
+
+
+@pytest.mark.parametrize("options", [{}, {"adopt": False}, {"shared": True}])
+@pytest.mark.parametrize("items", [["mine"], ["old", "mine"], [], None])
+async def test_apply_does_not_take_another_managers_atomic_list(server, items, options):
+    """When an apply would change an atomic list of the reconciled object that another manager owns, it should raise."""
+    async with stepping(server, owning(POOLS)) as step:
+        with pytest.raises(ValueError, match=r"replace spec\.items .*context\.edit\(\), or pass adopt=True"):
+            await step(applying(items, **options))
+        assert items_of(server) == ["old"]
+        await step(applying(["mine"], adopt=True))
+    assert items_of(server) == ["mine"]
+
+
+async def test_apply_keeps_its_own_list_until_another_client_adds_to_it(server):
+    """When the operator's apply alone owns a list, it should change it in one request and skip a no-op. It should raise
+    if another client adds an item while the request is in flight.
+    """
+    set_items(server, None)
+    async with stepping(server) as step:
+        await step(applying(["mine"]))
+        assert [await step.sends(applying(["new"])) for _ in range(2)] == ["apply!", ""]
+        before_writes(server, lambda: set_items(server, ["new", "theirs"]))
+        with pytest.raises(ValueError, match="edit"):
+            await step(applying(["newer"]))
+    assert items_of(server) == ["new", "theirs"]
+
+
+async def test_apply_does_not_erase_the_items_that_an_edit_has_kept(server):
+    """When the operator owns a list only because its edit has added an item, its apply should not replace the list."""
+
+    def appending(obj):
+        obj["spec"]["items"].append("mine")
+        return obj
+
+    async with stepping(server) as step:
+        await step(applying(["old"]))
+        await step(lambda context: context.edit(WEBSITES, "a", appending))
+        with pytest.raises(ValueError, match="edit"):
+            await step(applying(["mine"]))
