@@ -6,15 +6,16 @@ import json
 import logging
 import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 from unittest import mock
 
 import pytest
 
 from informer import load_manifests
-from informer.codec import brackets, kube_yaml, metadata
+from informer.codec import brackets, fields, kube_yaml, metadata
 from tests.bench import growth_cases as jobs
-from tests.bench.growth import PeakMemory
+from tests.bench.growth import PeakMemory, line
 
 
 @pytest.fixture(autouse=True)
@@ -50,6 +51,10 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
 @pytest.mark.parametrize(
     "job",
     [
+        jobs.schema_pattern,
+        jobs.invalid_items_with_model,
+        jobs.invalid_items_with_pydantic,
+        jobs.invalid_items_with_pydantic_model,
         jobs.waits_for_versions,
         jobs.withheld_by_namespace,
         jobs.index_lookups,
@@ -64,6 +69,14 @@ async def test_work_is_linear(job: jobs.Job) -> None:
     await cost(job, 10, Lines())  # the first run also imports modules and fills caches
     small, large = await cost(job, 10, Lines()), await cost(job, 100, Lines())
     assert 0 < large <= 11 * small
+
+
+@pytest.mark.parametrize("job", [jobs.invalid_items_with_model, jobs.invalid_items_with_pydantic])
+async def test_list_of_invalid_items_is_not_parsed_for_each(job: jobs.Job) -> None:
+    """When a list has 200 invalid items of 14 bytes, finding their values should parse the object only a few times."""
+    with mock.patch.object(fields, "_split", wraps=fields._split) as split:
+        await job(200, nullcontext())
+    assert 0 < sum(len(call.args[0]) for call in split.call_args_list) < 10 * 200 * 14
 
 
 def test_opening_brackets_are_scanned_in_bulk() -> None:
@@ -139,3 +152,9 @@ def test_long_fraction_takes_as_much_memory_as_a_word(load: Any) -> None:
 
     peak("a")
     assert peak(".") <= 2 * peak("a")
+
+
+@pytest.mark.parametrize("name", ["pdb_verdicts", "yaml_fraction"])
+def test_benchmark_prints_a_ratio(name: str) -> None:
+    """When the benchmark measures a job's time or memory, its line should end with a positive ratio."""
+    assert float(line(name).split()[-1]) > 0

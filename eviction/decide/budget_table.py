@@ -8,7 +8,7 @@ under the pod's own labels (`candidates`), and the caller tests the full selecto
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Generic, TypeVar
 
 from eviction.decide.budget import Budget, BudgetKey, Label
@@ -41,7 +41,7 @@ class BudgetTable(Generic[T]):
         self.remove(key)
         index = self._index.setdefault(budget.namespace, {})
 
-        def rivals(labels: Sequence[Label]) -> int:
+        def rivals(labels: Iterable[Label]) -> int:
             return sum(len(index.get(label, ())) for label in labels)
 
         # Use the requirement that the fewest other PDBs are indexed under. Many selectors may share a label such as

@@ -144,16 +144,17 @@ class SchemaCheck:
         prune_and_default(value, schema)
         value |= kept
         validator = self._validators[version or next(iter(self._schemas))]
+        stored_values = fields.Values(obj.raw)
         for error in sorted(
             validator.iter_errors(value), key=lambda error: [str(part) for part in error.absolute_path]
         ):
-            yield _problem(error, schema, obj.raw)
+            yield _problem(error, schema, stored_values)
 
 
-def _problem(error: Any, root: Schema, raw: bytes) -> Problem:
+def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
     word, path = str(error.validator), tuple(error.absolute_path)
     value = "" if error.instance is None and word in {"required", EMBEDDED} else _json(error.instance)
-    if value.startswith(("{", "[")) and (stored := fields.value_at(raw, path)):
+    if value.startswith(("{", "[")) and (stored := stored_values.at(path)):
         # Report the stored value, before pruning and defaulting, because the fix command tests for it.
         value = _json(raw_json.decode_json(stored))
     expected = _EXPECTED.get(word)
@@ -314,7 +315,7 @@ class Translation:
             self.unjudged.append(f"{where or 'the root'}: {rules} CEL rule{'s' * (rules > 1)} ({_RULES})")
         if "pattern" in made:
             try:
-                re2_pattern(made["pattern"])
+                patterns.compiled(made["pattern"])
             except ValueError as error:
                 self.unjudged.append(f"{where}: pattern {made.pop('pattern')!r}: {error}")
         if "format" in made and made["format"] in openapi_formats.UNJUDGED:
@@ -347,41 +348,6 @@ def prune_and_default(value: Any, schema: Schema) -> None:
     elif isinstance(value, list) and isinstance(schema.get("items"), Mapping):
         for item in value:
             prune_and_default(item, schema["items"])
-
-
-def re2_pattern(pattern: str) -> re.Pattern[str]:
-    r"""Compile a Go (RE2) regular expression with Python's `re`.
-
-    Constructs that differ are rewritten to keep Go's meaning: `$` matches only at the very end unless the pattern
-    starts with the flag `m`, `\s` excludes the vertical tab, classes such as `\d` match only ASCII, and `{,3}` is
-    literal text.
-
-    Raises:
-        ValueError: The pattern uses syntax that `re` lacks, such as `\pL` or `[[:alpha:]]`.
-    """
-    end = "$" if re.match(r"\(\?[is]*m[is]*\)", pattern) else r"\Z"
-    parts: list[str] = []
-    inside, position = False, 0  # inside a character class
-    while position < len(pattern):
-        piece = pattern[position : position + (2 if pattern[position] == "\\" else 1)]
-        if not inside and piece == "[":
-            piece = next(opening for opening in ("[^]", "[]", "[^", "[") if pattern.startswith(opening, position))
-            parts.append({"[^]": r"[^\]", "[]": r"[\]"}.get(piece, piece))
-            inside = True
-        elif inside:
-            if pattern.startswith("[:", position) or piece == r"\S":
-                raise ValueError("Python has no such character class")
-            parts.append({"[": r"\[", r"\s": r" \t\n\f\r"}.get(piece, piece))
-            inside = piece != "]"
-        elif pattern.startswith("{,", position):
-            parts.append(r"\{")
-        else:
-            parts.append({"$": end, r"\z": r"\Z", r"\s": r"[ \t\n\f\r]", r"\S": r"[^ \t\n\f\r]"}.get(piece, piece))
-        position += len(piece)
-    try:
-        return re.compile("".join(parts), re.ASCII)
-    except (re.error, OverflowError, RecursionError) as error:
-        raise ValueError(f"Python cannot read it: {error}") from None
 
 
 def validator(schema: Schema) -> Any:
@@ -466,7 +432,7 @@ def _required(invalid: Any, _: Any, names: list[str], value: Any, _schema: Schem
 
 
 def _pattern(invalid: Any, _: Any, pattern: str, value: Any, _schema: Schema) -> Iterator[Any]:
-    if isinstance(value, str) and not patterns.found(re2_pattern(pattern), value):
+    if isinstance(value, str) and not patterns.compiled(pattern).is_in(value):
         yield invalid("does not match the pattern")
 
 

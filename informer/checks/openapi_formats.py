@@ -46,7 +46,8 @@ _RANGES: Mapping[str, tuple[float, float]] = {
 }
 _DATE = re.compile(r"([0-9]{4})-([0-9]{2})-([0-9]{2})")
 _TIME = re.compile(r"([0-9]{2}):([0-9]{2}):([0-9]{2})(.[0-9]+)?(z|[+-][0-9]{2}:[0-9]{2})")
-_UNIT = re.compile(r"([0-9]+)\s*([A-Za-zµ]+)", re.ASCII)
+# The unit may be empty. Otherwise a search would fail at each digit of a number without one, in quadratic time.
+_UNIT = re.compile(r"([0-9]+)\s*([A-Za-zµ]*)", re.ASCII)
 _UNITS = (
     *(("ns", "nano"), ("us", "µs", "micro"), ("ms", "milli"), ("s", "sec"), ("m", "min")),
     *(("h", "hr", "hour"), ("d", "day"), ("w", "wk", "week")),
@@ -75,7 +76,7 @@ def _duration(text: str) -> bool:
     """Accept a Go duration, or any string that contains a number with a unit, including days and weeks."""
     if duration_problem(text) is None:
         return True
-    amounts = _UNIT.findall(text)
+    amounts = [(number, unit) for number, unit in _UNIT.findall(text) if unit]
     if any(Decimal(number) >= 1 << 63 for number, _ in amounts):  # `int` would raise for thousands of digits.
         return False
     units = [unit.lower() for _, unit in amounts]
@@ -83,10 +84,7 @@ def _duration(text: str) -> bool:
 
 
 def _byte(text: str) -> bool:
-    return (
-        re.fullmatch(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{4})", text)
-        is not None
-    )
+    return len(text) % 4 == 0 and re.fullmatch(r"[A-Za-z0-9+/]+={0,2}", text) is not None
 
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
@@ -108,7 +106,11 @@ def _cidr(text: str) -> bool:
     host, slash, bits = text.partition("/")
     address = _address(host)
     return (
-        bool(slash) and address is not None and bits.isascii() and bits.isdigit() and int(bits) <= address.max_prefixlen
+        bool(slash)
+        and address is not None
+        and bits.isascii()
+        and bits.isdigit()
+        and Decimal(bits) <= address.max_prefixlen
     )
 
 

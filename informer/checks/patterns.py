@@ -1,102 +1,149 @@
-"""Matches a CRD's regular expressions without exponential backtracking, as Go's `regexp` does in the API server.
+"""Matches a CRD's regular expressions in time that is linear in the string, as Go's `regexp` does in the API server.
 
 Python's `re` backtracks. For a pattern such as `^([-a-z0-9]+[.]?)+$` from Cilium's CRDs, it tries 2ⁿ ways to match a
-name of n letters before it fails. This module follows all alternatives at once by tracking the set of positions that
-have been reached in the string. It still uses `re` for a short string, for a pattern without a repeated group, and
-for a pattern with an unsupported feature such as inline flags.
+name of n letters before it fails, and even `[0-9]+B$` takes quadratic time. The bindings of RE2 have no wheels for musl
+or for a free-threaded Python. This module therefore uses Thompson's construction:
+
+1. `pattern_syntax.parse` turns the pattern into a tree.
+2. `Pattern._add` turns the tree into a graph of steps. A step reads a character, tests an anchor, or branches.
+3. `Pattern.is_in` reads the string once, and tracks all steps that a match can have reached, as the bits of an integer.
+4. `Pattern._follow` moves from one such set to the next. It is cached, so most characters cost only two lookups.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable
 from functools import lru_cache
-from importlib import import_module
-from typing import Any, TypeAlias
+from typing import Literal, TypeAlias, assert_never
 
-# A compiled part of a pattern. It maps the positions reached so far in a string to the positions after that part.
-Step: TypeAlias = Callable[[str, set[int]], set[int]]
+from informer.checks.pattern_syntax import WORD, Anchor, Characters, Choice, Node, Repeat, Series, parse
 
-# For strings up to this length, backtracking cannot take long and `re` is faster.
-_SHORT = 12
-_REPEATED_GROUP = re.compile(r"\)[*+{]")
+# What is on one side of a position in the string. Anchors depend on nothing else.
+_Side: TypeAlias = Literal["edge", "newline", "word", "other"]
 
-
-def found(pattern: re.Pattern[str], text: str) -> bool:
-    """Return whether the pattern matches anywhere in the string."""
-    step = compiled(pattern) if len(text) > _SHORT else None
-    return pattern.search(text) is not None if step is None else bool(step(text, set(range(len(text) + 1))))
+_MOST_NODES = 100_000  # Nested repetitions multiply.
+_FINAL_STEP = 0
 
 
 @lru_cache(maxsize=512)
-def compiled(pattern: re.Pattern[str]) -> Step | None:
-    """Compile a pattern to a `Step`. Return None to use `re` if no group repeats or a feature is unsupported."""
-    if pattern.flags & ~(re.ASCII | re.UNICODE) or not _REPEATED_GROUP.search(pattern.pattern):
-        return None
+def compiled(pattern: str) -> Pattern:
+    """Compile a pattern in Go's syntax.
+
+    Raises:
+        ValueError: The pattern is invalid or unsupported.
+    """
     try:
-        # Python's regular expression parser has no public interface.
-        return _sequence(import_module("re._parser").parse(pattern.pattern, pattern.flags))
-    except (ImportError, LookupError):
-        return None
+        return Pattern(parse(pattern))
+    except (RecursionError, OverflowError):
+        raise ValueError("the pattern is too large") from None
 
 
-def _sequence(parts: Iterable[tuple[Any, Any]]) -> Step:
-    steps = [_step(str(kind), details) for kind, details in parts]
+class Pattern:
+    """A compiled pattern, which any thread may use."""
 
-    def run(text: str, places: set[int]) -> set[int]:
-        for step in steps:
-            places = step(text, places)
-        return places
+    def __init__(self, tree: Node) -> None:
+        self._tests: list[Characters | Anchor | None] = [None]  # by step; a step without a test only branches
+        self._successors: list[list[int]] = [[]]
+        self._readers: dict[Characters, int] = {}  # the steps that read each set of characters
+        self._nodes = 0
+        self._first_step = self._add(tree, _FINAL_STEP)
+        self._cached_follow = lru_cache(4096)(self._follow)
+        self._cached_classify = lru_cache(1024)(self._classify)
 
-    return run
+    def is_in(self, text: str) -> bool:
+        """Return whether the pattern matches anywhere in the string."""
+        follow, classify = self._cached_follow, self._cached_classify
+        passed = 0  # the steps that have accepted the previous character
+        before: _Side = "edge"
+        for character in text:
+            accepting, after = classify(character)
+            waiting = follow(passed, before, after)
+            if waiting is None:
+                return True
+            passed = waiting & accepting
+            before = after
+        return follow(passed, before, "edge") is None
+
+    def _classify(self, character: str) -> tuple[int, _Side]:
+        """Return the steps that accept a character, and what the character is to an anchor."""
+        accepting = sum(steps for characters, steps in self._readers.items() if character in characters)
+        return accepting, "word" if character in WORD else "newline" if character == "\n" else "other"
+
+    def _follow(self, passed: int, before: _Side, after: _Side) -> int | None:
+        """Return the steps that can read the next character, or None if a match ends at this position."""
+        pending = [self._first_step]  # A match can start at any position.
+        while passed:
+            step = passed.bit_length() - 1
+            passed ^= 1 << step
+            pending += self._successors[step]
+        waiting = 0
+        seen: set[int] = set()
+        while pending:
+            step = pending.pop()
+            if step in seen:
+                continue
+            seen.add(step)
+            test = self._tests[step]
+            if isinstance(test, Characters):
+                waiting |= 1 << step
+            elif test is None or _holds(test, before, after):
+                pending += self._successors[step]
+        return None if _FINAL_STEP in seen else waiting
+
+    def _add(self, node: Node, then: int) -> int:
+        """Add the steps of a node, which lead to the step `then`. Return the first of them."""
+        self._nodes += 1
+        if self._nodes > _MOST_NODES:
+            raise OverflowError
+        match node:
+            case Series(parts):
+                for part in reversed(parts):
+                    then = self._add(part, then)
+                return then
+            case Choice(branches):
+                return self._step(None, [self._add(branch, then) for branch in branches])
+            case Repeat():
+                return self._add_repeat(node, then)
+            case _:
+                return self._step(node, [then])
+
+    def _add_repeat(self, repeat: Repeat, then: int) -> int:
+        first, required = then, repeat.least
+        if repeat.most is None:
+            loop = self._step(None, [then])
+            body = self._add(repeat.body, loop)
+            self._successors[loop].append(body)
+            # The loop's body is also the last required repetition. A copy would double the steps of each nested `+`.
+            first = body if required else loop
+            required -= 1
+        else:
+            for _ in range(repeat.most - repeat.least):
+                first = self._step(None, [self._add(repeat.body, first), then])
+        for _ in range(required):
+            first = self._add(repeat.body, first)
+        return first
+
+    def _step(self, test: Characters | Anchor | None, successors: list[int]) -> int:
+        step = len(self._tests)
+        self._tests.append(test)
+        self._successors.append(successors)
+        if isinstance(test, Characters):
+            self._readers[test] = self._readers.get(test, 0) | 1 << step
+        return step
 
 
-def _step(kind: str, details: Any) -> Step:
-    match kind:
-        case "SUBPATTERN" if not (details[1] or details[2]):  # A group with inline flags is unsupported.
-            return _sequence(details[3])
-        case "BRANCH":
-            branches = [_sequence(branch) for branch in details[1]]
-            return lambda text, places: {place for branch in branches for place in branch(text, places)}
-        case "MAX_REPEAT" | "MIN_REPEAT":
-            return _repeat(details[0], details[1], _sequence(details[2]))
-        case "AT":
-            start = {"AT_BEGINNING": True, "AT_BEGINNING_STRING": True, "AT_END_STRING": False}[str(details)]
-            return lambda text, places: places & {0 if start else len(text)}
-    accepts = _character(kind, details)
-    return lambda text, places: {place + 1 for place in places if place < len(text) and accepts(text[place])}
-
-
-def _repeat(least: int, most: int, body: Step) -> Step:
-    def run(text: str, places: set[int]) -> set[int]:
-        for _ in range(least):
-            places = body(text, places)
-        reached, times = set(places), least
-        while places and times < most:
-            places = body(text, places) - reached
-            reached |= places  # A copy of the set for each repetition would take quadratic time.
-            times += 1
-        return reached
-
-    return run
-
-
-def _character(kind: str, details: Any) -> Callable[[str], bool]:
-    match kind:
-        case "LITERAL":
-            return lambda character: ord(character) == details
-        case "NOT_LITERAL":
-            return lambda character: ord(character) != details
-        case "ANY":
-            return lambda character: character != "\n"
-        case "RANGE":
-            return lambda character: details[0] <= ord(character) <= details[1]
-        case "CATEGORY":
-            letter = {"CATEGORY_DIGIT": "d", "CATEGORY_WORD": "w", "CATEGORY_NOT_DIGIT": "D", "CATEGORY_NOT_WORD": "W"}
-            one = re.compile(rf"\{letter[str(details)]}", re.ASCII)
-            return lambda character: one.match(character) is not None
-        case "IN":
-            negated = str(details[0][0]) == "NEGATE"
-            members = [_character(str(kind), more) for kind, more in details[negated:]]
-            return lambda character: any(member(character) for member in members) is not negated
-    raise LookupError(kind)
+def _holds(anchor: Anchor, before: _Side, after: _Side) -> bool:
+    match anchor:
+        case "text start":
+            return before == "edge"
+        case "text end":
+            return after == "edge"
+        case "line start":
+            return before in {"edge", "newline"}
+        case "line end":
+            return after in {"edge", "newline"}
+        case "word boundary":
+            return (before == "word") != (after == "word")
+        case "no word boundary":
+            return (before == "word") == (after == "word")
+        case _:
+            assert_never(anchor)

@@ -12,7 +12,7 @@ from informer.codec.fields import Projection
 from informer.core.arguments import describe_argument
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem, is_known_bad
+from informer.core.problems import Path, Problem, is_known_bad
 from informer.degraded.identity import with_identity_of
 from informer.models import decode_errors
 from informer.models.reader import UnfitError
@@ -125,11 +125,13 @@ def _merge(problems: list[Problem], more: Iterable[Problem]) -> None:
     A problem is skipped if its path contains, or lies within, the path of a check's problem. An empty path contains
     all others.
     """
-    named = [problem.path for problem in problems]
-    for problem in more:
-        echo = any(problem.path[: len(path)] == path or path[: len(problem.path)] == problem.path for path in named)
-        if not echo:
-            problems.append(problem)
+    named = {problem.path for problem in problems}
+    containing = {parent for path in named for parent in _prefixes(path)}
+    problems += [one for one in more if one.path not in containing and named.isdisjoint(_prefixes(one.path))]
+
+
+def _prefixes(path: Path) -> list[Path]:
+    return [path[:length] for length in range(len(path) + 1)]
 
 
 def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:

@@ -53,7 +53,8 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
     if isinstance(error, RecursionError):
         return [Problem((), "", "nested too deeply to be decoded")]
     try:
-        found = _from_pydantic(error, raw) or _from_cattrs(error, raw, ()) or _from_msgspec(error, raw, decode)
+        values = fields.Values(raw)
+        found = _from_pydantic(error, values) or _from_cattrs(error, values, ()) or _from_msgspec(error, raw, decode)
         if decode and _paths_start_below_root(found, error, raw, decode):
             found = [evolve(problem, no_command=_ONLY_A_PART) for problem in found]
     except Exception:  # noqa: BLE001 - the exception only looked like a decoder's
@@ -220,6 +221,7 @@ def _resolve_path(
         got: msgspec's name for the type of the invalid value, if the message has one.
         fails_alike: If given, the key is found by bisection. Otherwise every key of the map is a candidate.
     """
+    values = fields.Values(raw)
     candidates: list[Path] = [()]
     outermost_map: Path | None = None
     position = 1  # after the `$`
@@ -232,7 +234,7 @@ def _resolve_path(
         if step["key"] or step["index"]:
             part = step["key"] or int(step["index"])
             extended = [(*path, part) for path in candidates]
-            candidates = [path for path in extended if fields.value_at(raw, path) is not None]
+            candidates = [path for path in extended if values.first_byte(path)]
             continue
         if not candidates:
             break
@@ -241,13 +243,14 @@ def _resolve_path(
         if fails_alike:
             (map_path,) = candidates
             raw = _truncate_after_invalid_entry(raw, map_path, fails_alike)
-            last_key = [*_map_entries(raw, map_path)][-1:]
+            values = fields.Values(raw)
+            last_key = [*_map_entries(values, map_path)][-1:]
             candidates = [(*map_path, key) for key in last_key]
         else:
-            candidates = [(*path, key) for path in candidates for key in _map_entries(raw, path)]
+            candidates = [(*path, key) for path in candidates for key in _map_entries(values, path)]
 
     if len(candidates) > 1 and got in _FIRST_BYTES:
-        candidates = [path for path in candidates if _starts_with_any(fields.value_at(raw, path), _FIRST_BYTES[got])]
+        candidates = [path for path in candidates if _starts_with_any(values.first_byte(path), _FIRST_BYTES[got])]
     if len(candidates) == 1:
         return _Located(candidates[0], is_exact=True)
     return None if outermost_map is None else _Located(outermost_map, is_exact=False)
@@ -257,8 +260,8 @@ def _starts_with_any(value: bytes | None, first_bytes: bytes) -> bool:
     return bool(value and value[0] in first_bytes)
 
 
-def _map_entries(raw: bytes, path: Path) -> Mapping[str, bytes]:
-    value = fields.value_at(raw, path) or b""
+def _map_entries(values: fields.Values, path: Path) -> Mapping[str, bytes]:
+    value = values.at(path) or b""
     return fields.object_members(value) if value.startswith(b"{") else {}
 
 
@@ -267,7 +270,7 @@ def _truncate_after_invalid_entry(raw: bytes, path: Path, fails_alike: Callable[
 
     msgspec stops at the first invalid entry, so that entry ends the shortest prefix that still fails in the same way.
     """
-    entries = [(key, msgspec.Raw(value)) for key, value in _map_entries(raw, path).items()]
+    entries = [(key, msgspec.Raw(value)) for key, value in _map_entries(fields.Values(raw), path).items()]
 
     def with_prefix(length: int) -> bytes:
         return fields.replaced(raw, path, msgspec.json.encode(dict(entries[:length])))
@@ -278,11 +281,11 @@ def _truncate_after_invalid_entry(raw: bytes, path: Path, fails_alike: Callable[
 # ---------------------------------------------------------------------- pydantic
 
 
-def _from_pydantic(error: Exception, raw: bytes) -> list[Problem]:
+def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     errors = getattr(error, "errors", None)
     if not callable(errors):
         return []
-    problems = [_pydantic_problem(details, raw) for details in errors()]
+    problems = [_pydantic_problem(details, values) for details in errors()]
     # Each branch of a union reports its own error, and a value of any branch's type would fix the field.
     types: dict[Path, list[JsonType]] = {}
     for problem in problems:
@@ -293,17 +296,15 @@ def _from_pydantic(error: Exception, raw: bytes) -> list[Problem]:
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
-def _pydantic_problem(details: Any, raw: bytes) -> Problem:
+def _pydantic_problem(details: Any, values: fields.Values) -> Problem:
     reason = str(details["msg"])
     kind = str(details.get("type"))
     location = details["loc"]
     *parents, last = location or [""]
-    if kind == "missing":
-        parent = fields.value_at(raw, parents) or b""
-        if parent.startswith(b"{"):
-            return Problem((*parents, last), "", _MISSING)
+    if kind == "missing" and values.first_byte(parents) == b"{":
+        return Problem((*parents, last), "", _MISSING)
 
-    path, value = _existing_prefix(raw, location)
+    path, value = _existing_prefix(values, location)
     if path and (last == "[key]" or kind == "extra_forbidden"):
         return Problem(path, _text(value), reason, no_command="its name is refused, not its value")
     if not _is_about_value(details, path, value):
@@ -316,17 +317,14 @@ def _pydantic_problem(details: Any, raw: bytes) -> Problem:
     return _invalid_value(path, value, reason, type_names=[type_name])
 
 
-def _existing_prefix(raw: bytes, location: Iterable[Any]) -> tuple[Path, bytes]:
+def _existing_prefix(values: fields.Values, location: Iterable[Any]) -> tuple[Path, bytes]:
     """Follow pydantic's location as far as it exists in the object. Return that path and its value."""
     path: Path = ()
-    value = raw
     for part in location:
-        inner = fields.value_at(value, (part,)) if type(part) in {int, str} else None
-        if inner is None:
+        if type(part) not in {int, str} or not values.first_byte((*path, part)):
             break
         path = (*path, part)
-        value = inner
-    return path, value
+    return path, (values.at(path) or b"") if path else b""
 
 
 def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
@@ -345,7 +343,7 @@ def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
 # ---------------------------------------------------------------------- cattrs
 
 
-def _from_cattrs(error: BaseException, raw: bytes, path: Path) -> list[Problem]:
+def _from_cattrs(error: BaseException, values: fields.Values, path: Path) -> list[Problem]:
     """Return the problems in an exception group. cattrs nests one group per class or collection."""
     if not isinstance(error, BaseExceptionGroup):
         return []
@@ -354,23 +352,23 @@ def _from_cattrs(error: BaseException, raw: bytes, path: Path) -> list[Problem]:
         notes = getattr(inner, "__notes__", ())
         inner_path = path
         for note in notes:
-            inner_path = _extend_by_note(note, raw, inner_path)
+            inner_path = _extend_by_note(note, values, inner_path)
         if isinstance(inner, BaseExceptionGroup):
-            found += _from_cattrs(inner, raw, inner_path)
+            found += _from_cattrs(inner, values, inner_path)
             continue
-        value = fields.value_at(raw, inner_path) if inner_path != path else None
+        value = values.at(inner_path) if inner_path != path else None
         type_names = [getattr(getattr(note, "type", None), "__name__", "") for note in notes[-1:]]
         found.append(_invalid_value(() if value is None else inner_path, value, describe(inner), type_names=type_names))
     return found
 
 
-def _extend_by_note(note: object, raw: bytes, path: Path) -> Path:
+def _extend_by_note(note: object, values: fields.Values, path: Path) -> Path:
     """Append the step that a note of cattrs names: the `index` in a list or map, or the `name` of an attribute."""
     part: Any = getattr(note, "index", None)
     if type(part) not in {int, str}:  # a note is a str, so without that attribute this is the method `str.index`
         part = getattr(note, "name", None)
     if type(part) not in {int, str}:
         return path
-    if type(part) is str and fields.value_at(raw, (*path, part)) is None:
+    if type(part) is str and not values.first_byte((*path, part)):
         part = re.sub(r"_([a-z])", lambda letter: letter[1].upper(), part)  # the object has the name in camelCase
     return (*path, part)

@@ -12,6 +12,8 @@ import time
 import tracemalloc
 from typing import NamedTuple
 
+import pytest
+
 from informer.testing import run
 from tests.bench import growth_cases as jobs
 
@@ -59,6 +61,11 @@ class Case(NamedTuple):
 CASES = {
     case.job.__name__: case
     for case in (
+        Case(jobs.schema_pattern, 10_000),
+        Case(jobs.schema_duration, 10_000),
+        Case(jobs.invalid_items_with_model, 300),
+        Case(jobs.invalid_items_with_pydantic, 300),
+        Case(jobs.invalid_items_with_pydantic_model, 300),
         Case(jobs.oversized_response, 60, PeakMemory),
         Case(jobs.unclosed_list_item, 60),
         Case(jobs.deleted_invalid_objects, 100, PeakMemory),
@@ -78,13 +85,14 @@ CASES = {
 }
 
 
-def line(name: str, usual_size: int) -> str:
+def line(name: str) -> str:
     """Measure one job, and return its line of the table."""
     case = CASES[name]
+    usual_size = case.usual_size
     case.cost(usual_size)  # the first run also imports modules and fills caches
     usual, tenfold = case.cost(usual_size), case.cost(10 * usual_size)
     unit = case.meter.unit
-    return f"{name:<28}{usual_size:>10,}{usual:>10.2f} {unit}{tenfold:>10.2f} {unit}{tenfold / max(usual, 1e-6):>8.1f}"
+    return f"{name:<34}{usual_size:>10,}{usual:>10.2f} {unit}{tenfold:>10.2f} {unit}{tenfold / max(usual, 1e-6):>8.1f}"
 
 
 if __name__ == "__main__":
@@ -94,6 +102,9 @@ if __name__ == "__main__":
     if unknown := set(names) - CASES.keys():
         parser.error(f"no such job: {', '.join(sorted(unknown))}")
     logging.disable()
-    print(f"{'job':<28}{'size':>10}{'usual':>13}{'ten times':>13}{'ratio':>8}")
+    print(f"{'job':<34}{'size':>10}{'usual':>13}{'ten times':>13}{'ratio':>8}")
     for job in names:
-        print(line(job, CASES[job].usual_size), flush=True)
+        try:
+            print(line(job), flush=True)
+        except pytest.skip.Exception as skipped:
+            print(f"{job:<34}{skipped}")

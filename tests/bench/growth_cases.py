@@ -10,6 +10,7 @@ import json
 import zlib
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import pytest
@@ -30,9 +31,12 @@ from informer.client.http import single_request
 from informer.client.list_reader import ListReader
 from informer.codec import kube_yaml, metadata
 from informer.core.selectors import compile_label_selector
+from informer.degraded.validator import Validator
 from informer.informers.scope import PerNamespace
+from informer.models.reader import Reader
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
+from tests.checks.schema_cases import crd
 from tests.support import WIDGETS
 
 Meter: TypeAlias = AbstractContextManager[object]
@@ -103,6 +107,64 @@ async def yaml_fraction(size: int, meter: Meter) -> None:
 
 
 # ---------------------------------------------------------------- time
+
+
+def with_spec(spec: object) -> KubeObject:
+    return KubeObject.parse(json.dumps({"metadata": {"name": "a", "namespace": "b"}, "spec": spec}).encode())
+
+
+async def _check_string(keywords: dict[str, str], value: str, meter: Meter) -> None:
+    check = checks.schema(crd({"type": "object", "properties": {"size": {"type": "string", **keywords}}}))
+    obj = with_spec({"size": value})
+    with meter:
+        assert not list(check(obj))
+
+
+async def schema_pattern(size: int, meter: Meter) -> None:
+    """Check a valid string in which a match could start at every digit."""
+    await _check_string({"pattern": "(^0|([0-9]*[.])?[0-9]+((K|M|G|T|E|P)i?)?B)$"}, "1" * size + " 1B", meter)
+
+
+async def schema_duration(size: int, meter: Meter) -> None:
+    """Check a valid duration that ends with a long number."""
+    await _check_string({"format": "duration"}, "1d " + "1" * size, meter)
+
+
+@dataclass
+class Spec:
+    ports: list[int]
+
+
+@dataclass
+class Widget:
+    spec: Spec
+
+
+def _pydantic_widget() -> Any:
+    return pytest.importorskip("pydantic").create_model("PydanticWidget", spec=(Spec, ...))
+
+
+async def _validate_items(size: int, meter: Meter, decode: Any) -> None:
+    check = checks.schema(crd({"type": "object", "properties": {"ports": {"items": {"type": "integer"}}}}))
+    validate, obj = Validator([check], decode), with_spec({"ports": [{"port": 80}] * size})
+    with meter:
+        assert len(validate(obj)[1]) == min(size, 101)
+
+
+async def invalid_items_with_model(size: int, meter: Meter) -> None:
+    """Validate an object whose list has only invalid items, with its CRD's schema and with a model."""
+    await _validate_items(size, meter, Reader(Widget, WIDGETS))
+
+
+async def invalid_items_with_pydantic(size: int, meter: Meter) -> None:
+    """Validate the same object with its CRD's schema, and with a `decode` function that calls pydantic."""
+    model = _pydantic_widget()
+    await _validate_items(size, meter, lambda obj: model.model_validate_json(obj.raw))
+
+
+async def invalid_items_with_pydantic_model(size: int, meter: Meter) -> None:
+    """Validate the same object with its CRD's schema, and with a pydantic class as the model."""
+    await _validate_items(size, meter, Reader(_pydantic_widget(), WIDGETS))
 
 
 async def unclosed_list_item(size: int, meter: Meter) -> None:

@@ -128,7 +128,7 @@ def test_skipped_constraints_are_listed() -> None:
                 "properties": {
                     "a": TEXT | {"pattern": r"^\pL$"},
                     "b": TEXT | {"format": "hostname"},
-                    "c": {"type": "array", "items": TEXT | {"pattern": "[[:alpha:]]"}},
+                    "c": {"type": "array", "items": TEXT | {"pattern": r"\p{Greek}"}},
                 },
             }
         )
@@ -203,43 +203,6 @@ def test_any_json_is_validated_deterministically(spec: dict[str, object]) -> Non
     assert not [problem for problem in first if problem.path[:1] != ("spec",)]
 
 
-@pytest.mark.parametrize(
-    ("pattern", "text", "matches"),
-    [
-        ("^a$", "a\n", False),
-        ("a$", "ba", True),
-        (r"^[$]$", "$", True),
-        (r"^\$$", "$", True),
-        (r"^\d+$", "12", True),
-        (r"^\d+$", "٣", False),
-        (r"^[\s\d]+$", "1 2\f", True),
-        (r"^[\s\d]+$", "\v", False),
-        (r"^[]a]$", "]", True),
-        (r"^[^]a]$", "]", False),
-        (r"^[a[]$", "[", True),
-        (r"^(?:a|b)\z", "b", True),
-        ("(?m)^a$", "a\nb", True),
-        (r"(?m)^a\z", "a\nb", False),
-        ("^a{,3}$", "aa", False),
-        ("^a{,3}$", "a{,3}", True),
-    ],
-)
-def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) -> None:
-    """When a regular expression in a CRD behaves differently in Go and Python, as `$` does before a final newline,
-    `re2_pattern` should follow Go.
-    """
-    assert bool(crd_schema.re2_pattern(pattern).search(text)) is matches
-
-
-@pytest.mark.parametrize("pattern", [r"\pL", "[[:alpha:]]", r"[\S]", "(", r"\Qa\E", "a(?i)b"])
-def test_unsupported_pattern_is_rejected(pattern: str) -> None:
-    """When a CRD's regular expression uses Go syntax that Python lacks, such as `[[:alpha:]]`, `re2_pattern` should
-    raise ValueError instead of misreading it.
-    """
-    with pytest.raises(ValueError, match="Python"):
-        crd_schema.re2_pattern(pattern)
-
-
 @given(
     st.text(max_size=30),
     st.sampled_from(["date", "date-time", "duration", "byte", "ipv4", "cidr", "mac", "uri", "uuid"]),
@@ -249,6 +212,22 @@ def test_openapi_format_validation_does_not_crash_on_any_string(text: str, name:
     exception.
     """
     assert openapi_formats.problem(name, text, "string") in {None, f"not of the format {name}"}
+
+
+@pytest.mark.parametrize(
+    ("name", "start", "unit", "is_valid"),
+    [
+        ("duration", "1d ", "1", True),
+        ("duration", "", "1", False),
+        ("byte", "", "YWJj", True),
+        ("cidr", "10.0.0.0/", "0", True),
+        *((name, "", "0", False) for name in ("date", "date-time", "ipv4", "ipv6", "mac", "uri", "uuid")),
+    ],
+)
+def test_format_of_a_long_value(name: str, start: str, unit: str, is_valid: bool) -> None:
+    """When a value has a million characters, its format should be judged. Quadratic work would take hours."""
+    value = start + unit * (1_000_000 // len(unit))
+    assert (openapi_formats.problem(name, value, "string") is None) is is_valid
 
 
 def test_pattern_check_avoids_exponential_backtracking() -> None:

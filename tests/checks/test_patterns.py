@@ -1,62 +1,78 @@
-"""Matching regular expressions without exponential backtracking, as Go does."""
+"""Matching regular expressions as Go does. tests/real compares Go's own syntax with the API server."""
 
 from __future__ import annotations
 
+import random
 import re
-from itertools import product
 
 import pytest
 
-from informer.checks.patterns import compiled, found
+from informer.checks.patterns import compiled
+from tests.checks.pattern_cases import COMMON_ATOMS, random_pattern, random_text
 
-TEXTS = ["".join(letters) for length in range(6) for letters in product("ab.-", repeat=length)]
+
+def test_matcher_agrees_with_re() -> None:
+    """When a pattern means the same in Go and in Python, the matcher should agree with `re.search`."""
+    rng = random.Random(0)
+    for _ in range(300):
+        pattern = random_pattern(rng, COMMON_ATOMS)
+        for ours, theirs in ((pattern, pattern), (f"^(?:{pattern})$", rf"^(?:{pattern})\Z")):
+            for text in (random_text(rng, "aabbA1.- \n") for _ in range(20)):
+                assert compiled(ours).is_in(text) is bool(re.search(theirs, text, re.ASCII)), (ours, text)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "text", "matches"),
+    [
+        ("^a$", "a\n", False),
+        ("a$", "ba", True),
+        (r"^[$]$", "$", True),
+        (r"^\$$", "$", True),
+        (r"^\d+$", "12", True),
+        (r"^\d+$", "٣", False),
+        (r"^[\s\d]+$", "1 2\f", True),
+        (r"^[\s\d]+$", "\v", False),
+        (r"^[\S]$", "\v", True),
+        (r"^[]a]$", "]", True),
+        (r"^[^]a]$", "]", False),
+        (r"^[a[]$", "[", True),
+        (r"^(?:a|b)\z", "b", True),
+        ("(?m)^a$", "a\nb", True),
+        (r"(?m)^a\z", "a\nb", False),
+        ("^a{,3}$", "aa", False),
+        ("^a{,3}$", "a{,3}", True),
+        ("^[[:alpha:]][[:^alpha:]]$", "a1", True),
+        (r"^\Q.*\E+$", ".**", True),
+        (r"^\101\x{42}\B(?P<name>C)$", "ABC", True),
+        ("^a(?i)b$", "aB", True),
+        ("^(a(?i))b$", "aB", False),
+        ("(?i)^k$", "\N{KELVIN SIGN}", True),
+        ("(?i)^[^k]$", "K", False),
+        ("(?i)^i$", "\N{LATIN SMALL LETTER DOTLESS I}", False),
+    ],
+)
+def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) -> None:
+    """When a pattern behaves differently in Go and Python, as `$` does before a final newline, it should follow Go."""
+    assert compiled(pattern).is_in(text) is matches
 
 
 @pytest.mark.parametrize(
     "pattern",
     [
-        r"^([-a-z]+[.]?)+\Z",
-        r"^a([-ab]*[ab])?(\.[ab]([-ab]*[ab])?)*\Z",
-        r"(a|b\.)+-",
-        r"^(a{2}|[^a]){1,2}\Z",
-        r"^(?:\w+\.){2,}[^.]*?\Z",
-        r"(\W\w)+a",
-        r"^(.-)*\Z|^b",
-        r"^([\D]b)+a?",
+        *(r"\pL", "(", ")", "[a", "[b-a]", "[[:word :]]", "*", "a**", "a{1001}", "a{2,1}", "(?=a)", r"(a)\1", "\\"),
+        *(r"\x{110000}", "((a{1000}){1000}){1000}", pytest.param("(" * 5000 + ")" * 5000, id="deep")),
     ],
 )
-def test_matcher_agrees_with_re(pattern: str) -> None:
-    """When the non-backtracking matcher for CRD patterns searches short strings, it should agree with `re.search`."""
-    python = re.compile(pattern, re.ASCII)
-    step = compiled(python)
-    assert step is not None
-    for text in TEXTS:
-        assert bool(step(text, set(range(len(text) + 1)))) is (python.search(text) is not None), text
+def test_unsupported_pattern_is_rejected(pattern: str) -> None:
+    """When a pattern is invalid in Go, too large or has a Unicode class, compiling it should raise ValueError."""
+    with pytest.raises(ValueError, match="at offset|too large|not in range"):
+        compiled(pattern)
 
 
 def test_matcher_avoids_exponential_backtracking() -> None:
-    """When a CRD's validation pattern is prone to catastrophic backtracking, the library's regex matcher should still
-    accept a long valid string and reject a long invalid one without hanging.
+    """When a pattern is prone to catastrophic backtracking, the matcher should accept a long valid string and reject a
+    long invalid one without hanging.
     """
-    name = re.compile(r"^([-a-zA-Z0-9_]+[.]?)+\Z", re.ASCII)
-    assert found(name, "a" * 253)
-    assert not found(name, "a" * 252 + "/")
-
-
-@pytest.mark.parametrize("pattern", [r"^a+\Z", r"(?i)(a)+", r"(a\b)+", r"(?i:a)(b)+"])
-def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
-    """When a CRD's validation pattern is too simple to need our non-backtracking regex engine, or uses syntax that the
-    engine lacks, strings should be matched with Python's `re` instead.
-    """
-    assert compiled(re.compile(pattern, re.ASCII)) is None
-    assert found(re.compile(pattern, re.ASCII), "aaaaaaaaaaaaaaab") is (
-        re.search(pattern, "aaaaaaaaaaaaaaab") is not None
-    )
-
-
-@pytest.mark.long
-def test_a_repeated_group_handles_a_long_value() -> None:
-    """When a 500,000-character string is validated against a regular expression with a repeated group, matching should
-    finish promptly. A quadratic algorithm would take many minutes.
-    """
-    assert found(re.compile(r"^(.|\n)*\Z", re.ASCII), "line\n" * 100_000)
+    name = compiled(r"^([-a-zA-Z0-9_]+[.]?)+$")
+    assert name.is_in("a" * 253)
+    assert not name.is_in("a" * 252 + "/")
