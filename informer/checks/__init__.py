@@ -6,10 +6,10 @@ its name to `KINDS` in `by_name.py` for the `--check` flag, and to `cli/cel.py` 
 
 from __future__ import annotations
 
+from informer.checks.crd_schema import SchemaCheck
 from informer.checks.field_checks import (
     Check,
     FieldCheck,
-    SchemaCheck,
     duration,
     int_or_string,
     quantity,
