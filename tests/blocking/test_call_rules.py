@@ -90,6 +90,7 @@ def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
     expected = ["default"] if method == "SharedInformer.remove_namespace" else ["default", "spare"]
     assert [*pods.health.namespaces] == expected
     assert pods._twin.scopes["default"].cache._waiting == {}
+    assert pods._twin.scopes["default"].cache._version_waits == []
     eventually(lambda: not pods._lifetime.thread._tasks)
     assert (pods.health.synced, len(pods.lister)) == (True, 2)
 

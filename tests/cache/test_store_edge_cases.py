@@ -62,3 +62,22 @@ async def test_consecutive_events_wake_all_their_waiters() -> None:
     cache.apply(good(obj("a", 2)))
     done, _ = await asyncio.wait([first, second], timeout=1)
     assert done == {first, second}
+
+
+async def test_waits_for_versions_end_in_the_order_of_their_versions():
+    """When several tasks wait for versions and one is cancelled, each other should resume at its own version, or when
+    the cache ends, and none should stay registered.
+    """
+    cache = Bench().cache
+    late, cancelled, twin, early = [asyncio.create_task(cache.wait_for_version(version)) for version in (10, 9, 9, 2)]
+    await asyncio.sleep(1)
+    cancelled.cancel()
+    await asyncio.sleep(1)
+    assert len(cache._version_waits) == 3
+    for version, done in ((1, []), (3, [early]), (9, [twin, early])):
+        cache.apply(good(obj("a", version)))
+        await asyncio.sleep(1)
+        assert [wait for wait in (late, twin, early) if wait.done()] == done
+    cache.end()
+    await late
+    assert cache._version_waits == []

@@ -634,6 +634,7 @@ class Play:
         assert self.server.open_connections <= 2, "connections were left open"
         cache = self.informer.scopes[""].cache
         assert not cache._waiting
+        assert not cache._version_waits
         assert len(cache.handlers.registered) == len(cache.handlers._queues) == handlers
         assert all(not len(handler.queue) for handler in cache.handlers.registered)
 
