@@ -14,9 +14,8 @@ is invalid, that NodePool is quarantined, and its nodes are left alone until it 
 fixed. Other NodePools are unaffected.
 
 The operator needs the RBAC permissions for a drain, including the optional ones for
-volumes. If it cannot `list` VolumeAttachments, it logs the error, and a drained machine
-stays on. It also needs to `get`, `list` and `watch` NodePools, to `delete` nodes, and
-to `create` and `patch` Events.
+volumes. It also needs to `get`, `list` and `watch` NodePools, to `delete` nodes, and to
+`create` and `patch` Events.
 """
 
 from __future__ import annotations
@@ -29,19 +28,9 @@ from typing import Any
 from attrs import field, frozen, validators
 
 from eviction import Deadline, Drainer, NodeProgress, Requeue
-from informer import (
-    ApiListerWatcher,
-    CallsApi,
-    Item,
-    KubeObject,
-    ListOptions,
-    Metadata,
-    NotFoundError,
-    QuarantinedError,
-    Resource,
-)
+from informer import KubeObject, Metadata, NotFoundError, QuarantinedError, Resource
 from informer.controller import Context, Manager
-from informer.resources import NODES, VOLUME_ATTACHMENTS
+from informer.resources import NODES
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 POOL = "hypershift.openshift.io/nodePool"
@@ -107,18 +96,6 @@ async def report(
     await context.patch({"metadata": {"annotations": {PROGRESS: message}}})
 
 
-async def is_detaching(api: CallsApi, node: KubeObject) -> bool:
-    """Return whether a volume has left the node's status, but is still attached."""
-    page = await ApiListerWatcher(api, VOLUME_ATTACHMENTS).list(ListOptions(limit=None))
-    attached = sum(
-        item.object.get("status", {}).get("attached", True)
-        for item in page.items
-        if isinstance(item, Item) and item.object["spec"]["nodeName"] == node.name
-    )
-    staying = node.get("status", {}).get("volumesAttached") or ()  # those of DaemonSets
-    return bool(attached > len(staying))
-
-
 async def run(
     manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]
 ) -> None:
@@ -175,14 +152,9 @@ async def run(
         if not progress.done:
             return progress.requeue if is_late else deadline.clamp(progress.requeue)
 
-        # Even a strict drain stops waiting for volumes if the Node is deleted, or if
-        # they have begun to detach and it cannot list VolumeAttachments.
-        current = await context.get(NODES, name)
-        if current is None or await is_detaching(manager.api, current):
-            return Requeue.after(5)  # the next step looks for volumes again
-        if not (await drainer.step(name, volume_timeout=volume_timeout)).done:
-            return Requeue.NOW  # a pod has arrived during that cluster-wide list
-
+        # Even a strict drain stops waiting for volumes if the Node is deleted.
+        if await context.get(NODES, name) is None:
+            return None
         # A switch-off cannot be undone, so check that the cache was not outdated.
         pool = await context.get(
             NODEPOOLS, pool_name, namespace=namespace, model=NodePool

@@ -106,7 +106,40 @@ class _ClaimReference(_Fields, frozen=True):
     claim_name: str = ""
 
 
-class _Volume(_Fields, frozen=True):
+class _Iscsi(_Fields, frozen=True):
+    target_portal: str = ""
+    iqn: str = ""
+    lun: int = 0
+
+
+class _FibreChannel(_Fields, frozen=True):
+    target_wwns: tuple[str, ...] | None = msgspec.field(default=None, name="targetWWNs")
+    lun: int | None = None
+    wwids: tuple[str, ...] | None = None
+
+
+class InTreeSource(_Fields, frozen=True):
+    """The sources of a pod's volume or a PersistentVolume that Kubernetes attaches without a CSI driver."""
+
+    iscsi: _Iscsi | None = None
+    fc: _FibreChannel | None = None
+
+    @property
+    def attached_name(self) -> str | None:
+        """The volume's name in a node's `status.volumesAttached`, or None if it has another source.
+
+        This follows `GetVolumeName` in Kubernetes' pkg/volume/iscsi and pkg/volume/fc.
+        """
+        if self.iscsi is not None:
+            return f"kubernetes.io/iscsi/{self.iscsi.target_portal}:{self.iscsi.iqn}:{self.iscsi.lun}"
+        if self.fc is None:
+            return None
+        if self.fc.target_wwns:
+            return f"kubernetes.io/fc/[{' '.join(self.fc.target_wwns)}]:{self.fc.lun}"
+        return f"kubernetes.io/fc/[{' '.join(self.fc.wwids or ())}]"
+
+
+class _Volume(InTreeSource, frozen=True):
     name: str = ""
     empty_dir: _Fields | None = None
     ephemeral: _Fields | None = None
@@ -181,6 +214,11 @@ class Pod(_Fields, frozen=True):
         return [(meta.namespace, name) for name in names]
 
     @property
+    def inline_volumes(self) -> list[str]:
+        """The volumes that are attached for the pod without a claim, named as in the node's status."""
+        return [name for volume in self.spec.volumes or () if (name := volume.attached_name)]
+
+    @property
     def tolerates_cordon(self) -> bool:
         """Whether the scheduler may place the pod on a cordoned node."""
         return any(toleration.matches_cordon for toleration in self.spec.tolerations or ())
@@ -211,6 +249,11 @@ class Node(_Fields, frozen=True):
     def unreachable(self) -> bool:
         """Whether the kubelet has stopped reporting. A kubelet that reports Ready=False can still terminate pods."""
         return self.status.ready == "Unknown"
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether this is the placeholder for a deleted node."""
+        return not self.metadata.uid
 
     @classmethod
     def deleted(cls, name: str) -> Node:

@@ -18,6 +18,7 @@ _log = logging.getLogger("eviction.drain")
 TERMINATING = "terminating"
 """The word with which the reason of every terminating pod in `NodeProgress.blocked` begins."""
 NO_SUCH_NODE = "the node does not exist"
+_NOT_SAFE = "not safe to switch off"
 
 
 @frozen
@@ -29,8 +30,8 @@ class NodeProgress:
     Attributes:
         node: The name of the node.
         done: Whether the node is drained, which means that it is cordoned and that the drain waits for nothing more.
-            Unless the drain is `strict`, the node may still have the pods and volumes in `left`, `unconfirmed`,
-            `skipped` and `volumes`. Never true in a dry run.
+            Unless the drain is `strict`, the node may still have the pods in `left`, and the pods and volumes that the
+            caller has accepted with `skip_wait_for_delete_timeout` or `volume_timeout`. Never true in a dry run.
         failed: Whether further waiting cannot help, because the deadline has passed or a person has to act.
         problem: A problem that affects the whole node, such as "time is up" or a failed request. Empty if there is
             none.
@@ -40,15 +41,16 @@ class NodeProgress:
         left: The pods that replaced an evicted pod and landed on this node because they tolerate the cordon. The
             drain leaves them, because their own replacements could land here too.
         unconfirmed: The terminating pods on an unreachable node whose grace period has ended. No kubelet has
-            confirmed that they stopped, so they may still be running.
+            confirmed that they stopped, so they may still be running. They are also in `blocked`, until
+            `skip_wait_for_delete_timeout` expires or the Node is deleted.
         dry_run: Whether this is the result of a dry run, which changes nothing.
         requeue: When to call `Drainer.step` again, unless `wake` is called first. If a finalizer must wait for the
-            drain, use `strict=True`, call `step` without `deadline`, and return this value. It is then `Requeue.DONE` only
+            drain, call `step` without `deadline`, and return this value. It is then `Requeue.DONE` only
             if the node is `done`, or the Node does not exist, which does not prove that its pods have stopped. With a
             deadline, it is also `Requeue.DONE` when time is up, so the object is deleted even if its node still has
             protected pods. This attribute is ignored in comparisons.
-        volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
-            stopped waiting for them.
+        volumes: The volumes that are still attached although the pods are gone. If `done` is true,
+            `volume_timeout` has expired, or they are assumed to belong to pods that stay.
         detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.
         timed_out: Whether the node failed because the deadline passed. This does not mean that the machine can be
             powered off: it is also true if the node could not be read or no eviction was sent, so the node may have
@@ -89,7 +91,8 @@ class NodeProgress:
         """Format the report. Each list of pods or volumes shows at most `limit` names."""
         not_evicted: list[str] = []
         terminating: list[str] = []
-        for pod, reason in self.blocked.items():
+        for pod in self.blocked.keys() - set(self.unconfirmed):
+            reason = self.blocked[pod]
             (terminating if reason.startswith(TERMINATING) else not_evicted).append(f"{pod} ({reason})")
 
         listed = partial(_format_list, limit=limit)
@@ -134,17 +137,21 @@ def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeP
     if not any(leftovers):
         return progress
     if strict:
-        problem = _join("not safe to switch off", progress.problem)
+        problem = _join(_NOT_SAFE, progress.problem)
         return evolve(progress, done=False, failed=True, problem=problem)
     if warn:
         _log.warning("%s", progress.message)
     return progress
 
 
-def timed_out(progress: NodeProgress, *, strict: bool = False) -> NodeProgress:
+def not_detached(progress: NodeProgress, *, strict: bool) -> NodeProgress:
+    """Return the report for an empty node whose volumes were not seen to detach in the time that they were given."""
+    problem = _NOT_SAFE if strict else "volumes may still be in use: volume_timeout= accepts that"
+    return evolve(progress, failed=True, detaching=False, problem=_join(problem, progress.problem))
+
+
+def timed_out(progress: NodeProgress) -> NodeProgress:
     """Return the final report for a node that was in this state when the deadline passed."""
-    if progress.detaching and not strict:
-        return drained(progress, strict=False)  # the pods are gone, and attached volumes only cause a warning
     problem = _join("time is up", progress.problem)
     return evolve(progress, failed=True, timed_out=True, detaching=False, problem=problem, requeue=Requeue.DONE)
 

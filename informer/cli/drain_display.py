@@ -21,6 +21,8 @@ _FLAGS: Final = {
     "ignore_daemonsets=True": "--ignore-daemonsets",
     "disable_eviction=True": "--disable-eviction",
     "strict=True": "--strict",
+    "skip_wait_for_delete_timeout=": "--skip-wait-for-delete-timeout",
+    "volume_timeout=": "--volume-timeout",
 }
 _FRAME_SECONDS: Final = 0.1
 

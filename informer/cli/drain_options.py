@@ -14,10 +14,9 @@ from informer.core.selectors import compile_label_selector
 DESCRIPTION: Final = """Cordon nodes, evict their pods, and wait until those pods are gone. This is the
 only command that changes a cluster. To use a node again, run kubectl uncordon.
 
-A node can count as drained while it still has an attached volume, a replacement
-pod that tolerates the cordon, or a pod whose termination is not confirmed. The
-command then prints a warning. If you will power the machine off, pass --strict,
-and make sure that you have permission to list VolumeAttachments."""
+A node is not drained while an evicted pod may still be running, or its volume
+is still attached. A replacement pod that tolerates the cordon only causes a
+warning, so pass --strict if you will power the machine off."""
 EPILOG: Final = """examples:
   %(prog)s node-1 node-2 --ignore-daemonsets --timeout=10m
   %(prog)s -l pool=old --ignore-daemonsets --dry-run=server
@@ -106,8 +105,8 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
         type=int,
         default=0,
         metavar="N",
-        help="stop waiting for a terminating pod once its deletionTimestamp is N seconds in the past (default: 0, "
-        "which keeps waiting)",
+        help="stop waiting for a terminating pod once its deletionTimestamp is N seconds in the past, even if it may "
+        "still be running on an unreachable node (default: 0, which accepts no such pod)",
     )
     _switch(
         group,
@@ -152,9 +151,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     _switch(
         group,
         "--strict",
-        "fail, instead of only warning, if powering the node off could be unsafe. This happens if a volume is "
-        "still attached, a replacement pod was scheduled onto the node, or the kubelet has not confirmed that a pod "
-        "stopped. Without permission to list VolumeAttachments, a volume that is still detaching goes unnoticed",
+        "fail if powering the node off could be unsafe: a replacement pod was scheduled onto the node, you may not list "
+        "VolumeAttachments, or a pod or volume remains that --skip-wait-for-delete-timeout or --volume-timeout would accept",
     )
     add(
         "--parallel",
@@ -194,10 +192,9 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
     add(
         "--volume-timeout",
         type=_duration,
-        default=120,
         metavar="TIME",
-        help="how long to wait for a node's volumes to be detached, or 0 for no limit. If the time runs out, the node "
-        "still counts as drained, unless you pass --strict (default: 2m)",
+        help="count a node as drained if its volumes are still attached after this time. 0 waits without a limit. By "
+        "default, such a volume fails the node when --timeout expires, or after 2m if there is no --timeout",
     )
     add(
         "-o",

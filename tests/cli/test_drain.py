@@ -357,6 +357,27 @@ async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> N
     assert "error: n0: time is up" in outcome.err
 
 
+@pytest.mark.parametrize("flag", ["--skip-wait-for-delete-timeout", "--volume-timeout"])
+async def test_leftover_fails_the_command_unless_a_flag_accepts_it(server: Simulation, cli: Cli, flag: str) -> None:
+    """When a pod may still be running or a volume stays attached, it should exit with 1 and name the flag that accepts it."""
+    if flag == "--volume-timeout":
+        server.pod("n0", detaches_after=900)
+    else:
+        server.pod("n0", stops_after=None)
+        server.report("n0", "Unknown")
+    outcome = await cli("drain", "n0")
+    assert (outcome.code, f"{flag} accepts that" in outcome.err) == (1, True)
+    assert (await cli("drain", "n0", flag, "1s" if flag == "--volume-timeout" else "1")).code == 0
+
+
+async def test_uncordoned_node_fails_the_command(server: Simulation, cli: Cli) -> None:
+    """When someone uncordons a drained node while the command waits for another node, it should exit with 1."""
+    server.pod("n1", stops_after=9)
+    server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    outcome = await cli("drain", "n0", "n1")
+    assert (outcome.code, "error: n0: another client uncordoned the node" in outcome.err) == (1, True)
+
+
 async def test_flags_control_eviction_order_and_the_wait_for_volumes(server: Simulation, cli: Cli) -> None:
     """When the `drain` command is run with `--last app=storage --volume-timeout=9s`, it should evict the storage pod
     last. If that pod's volume is still attached after 9 s, the command should succeed with a warning.

@@ -94,6 +94,11 @@ def test_failures_raise_as_in_asyncio(server, evictions, client):
     assert evictions.evicted == []
 
 
+def test_defaults_are_those_of_the_asynchronous_drain():
+    """When an argument of `blocking.drain` is omitted, it should have the same default as in `eviction.drain`."""
+    assert blocking.drain.__kwdefaults__ == eviction.drain.__kwdefaults__
+
+
 def test_arguments_are_forwarded(client, monkeypatch):
     """When `blocking.drain` is called, it should forward every keyword argument to the asynchronous `drain`."""
     options = {name: name for name in eviction.drain.__kwdefaults__} | {"on_progress": None, "on_cordon": None}

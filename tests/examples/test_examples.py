@@ -233,7 +233,7 @@ async def test_pod_that_arrives_during_the_last_checks_keeps_the_machine_on() ->
     """When a pod arrives while the example NodePool operator lists the attachments, it should not switch off under it."""
     async with retiring(replicas=0) as (server, off):
         server.faults.add(match("list", VOLUME_ATTACHMENTS), faults.Delay(2), times=None)
-        await asyncio.sleep(4)  # the pause after the cordon, the drain's list, and half of the operator's list
+        await asyncio.sleep(2)  # the pause after the cordon, and half of the list
         server.pod("n0", stops_after=30)
         await asyncio.sleep(25)
         assert off == {}

@@ -95,10 +95,11 @@ async def test_invalid_node_name_keeps_the_machine(clusters, caplog, node):
 
 async def test_machine_stays_while_volume_attachments_are_forbidden(clusters, caplog):
     """When the operator may not list VolumeAttachments, it should keep the machine, and later wait for the volume."""
+    caplog.set_level("INFO", "eviction.drain")
     clusters.workload.pod("n0", detaches_after=200)
     clusters.workload.forbid(VOLUME_ATTACHMENTS)
     await delete_machine(clusters, 30)
-    assert any("volumeattachments" in record.getMessage() for record in caplog.records if record.levelname == "ERROR")
+    assert "needs permission to list volumeattachments" in caplog.text
     clusters.workload.allow(VOLUME_ATTACHMENTS)
     await asyncio.sleep(160)
     assert (clusters.workload.on("n0"), clusters.switched_off) == ([], set())
@@ -106,10 +107,10 @@ async def test_machine_stays_while_volume_attachments_are_forbidden(clusters, ca
     assert clusters.switched_off == {"n0"}
 
 
-async def test_pod_that_arrives_during_the_permission_check_is_noticed(clusters):
-    """When a protected pod arrives during a slow check of the permission for volumes, it should keep the machine on."""
+async def test_pod_that_arrives_during_the_check_of_the_volumes_is_noticed(clusters):
+    """When a protected pod arrives during a slow list of VolumeAttachments, it should keep the machine on."""
     workload = clusters.workload
-    check = match("list", VOLUME_ATTACHMENTS, when=lambda request: request.query.get("limit") == "1")
+    check = match("list", VOLUME_ATTACHMENTS)
     slow = workload.faults.add(check, faults.Delay(20))
     await delete_machine(clusters, 10)
     workload.budget("web", 0)

@@ -105,8 +105,8 @@ async def test_static_pod_keeps_running(scene: Scene) -> None:
 
 async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene: Scene) -> None:
     """When all pods of a PDB are on a powered-off node, the drain should be blocked until the PDB sets
-    `unhealthyPodEvictionPolicy: AlwaysAllow`. It should then succeed and list the pods as `unconfirmed`, because no
-    kubelet can confirm that they have stopped.
+    `unhealthyPodEvictionPolicy: AlwaysAllow`. No kubelet can confirm that the evicted pods have stopped, so like
+    kubectl it should then succeed only with `--skip-wait-for-delete-timeout`.
     """
     node = scene.nodes[0]
     await replica_set(scene, "web", container(scene, STOPS), replicas=2, terminationGracePeriodSeconds=2)
@@ -124,11 +124,15 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
 
         always_allow = {"spec": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}}
         await scene.cluster.patch(POD_DISRUPTION_BUDGETS, "web", always_allow, namespace=scene.namespace)
-        outcome = await scene.drain("kube-informer", node, TIMEOUT, "--output=json")
-        assert (outcome.code, sorted(json.loads(outcome.stdout)["nodes"][0]["unconfirmed"])) == (0, pods), outcome
-        for program, flags in ("kube-informer", ["--strict"]), ("kubectl", []):
-            outcome = await scene.drain(program, node, "--timeout=6s", *flags)
+        outcome = await scene.drain("kube-informer", node, "--output=json")
+        assert (outcome.code, sorted(json.loads(outcome.stdout)["nodes"][0]["unconfirmed"])) == (1, pods), outcome
+        for program in PROGRAMS:
+            outcome = await scene.drain(program, node, "--timeout=6s")
             assert outcome.code == 1, outcome
+            outcome = await scene.drain(program, node, TIMEOUT, "--skip-wait-for-delete-timeout=1")
+            assert outcome.code == 0, outcome
+        outcome = await scene.drain("kube-informer", node, TIMEOUT, "--skip-wait-for-delete-timeout=1", "--strict")
+        assert outcome.code == 1, outcome
         assert await apps_on_the_node(scene) == ["web", "web"]
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from eviction import BudgetIndex, EvictionThrottle, NodeProgress, cordon, drain, evict_node, pods_to_evict
+from eviction import BudgetIndex, DrainError, EvictionThrottle, NodeProgress, cordon, drain, evict_node, pods_to_evict
 from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import InformerFactory, Resource
 from informer.testing.eviction import BUDGETS
@@ -149,11 +149,32 @@ async def test_drain_waits_for_a_slow_volume_detach(pool: Pool, caplog: pytest.L
     assert named.endswith("^agent")
     assert ["volumeattachments" in warnings(caplog)[0], named in warnings(caplog)[1]] == [True, True]
 
+    with pytest.raises(DrainError, match="needs permission to list volumeattachments"):
+        await drain(await account(cluster, without="volumeattachments"), node, strict=True)
+
     draining = Draining(api, node)
     assert (await draining.reports(node, lambda one: one.detaching)).volumes == (db,)
     await detach(db)
     assert str(await draining.task) == f"{node}: drained"
     await detach(agent)
+
+
+async def test_volumes_of_a_daemonset_need_no_csi_driver(pool: Pool) -> None:
+    """When the attach controller has attached iSCSI and Fibre Channel volumes for a DaemonSet, it should leave them."""
+    cluster, (node,) = pool.cluster, await pool.nodes(1)
+    volumes = [
+        {"name": "iscsi", "iscsi": {"targetPortal": "192.0.2.1", "iqn": "iqn.2001-04.test.example:a", "lun": 0}},
+        {"name": "wwns", "fc": {"targetWWNs": ["500a0982991b8dc5", "500a0982891b8dc5"], "lun": 2}},
+        {"name": "wwids", "fc": {"wwids": ["3600508b400105e210000900000490000"]}},
+    ]
+    spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": pool.template("agent", volumes=volumes)}
+    await cluster.create(DAEMON_SETS, {"metadata": {"name": "agent", "namespace": pool.namespace}, "spec": spec})
+
+    async def are_attached() -> bool:
+        return len((await cluster.get(NODES, node))["status"].get("volumesAttached", ())) == len(volumes)
+
+    await wait_until(are_attached)
+    assert str(await drain(cluster.client, node, timeout=GIVE_UP_SECONDS, strict=True)) == f"{node}: drained"
 
 
 async def by_hand(pool: Pool, node: str, throttle: EvictionThrottle) -> None:

@@ -215,14 +215,16 @@ async def test_terminating_pod_on_an_unreachable_node_is_unconfirmed(
     pool: Pool, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When an evicted pod never terminates, `drain` should time out if the node is healthy. If the node is unreachable,
-    `drain` should succeed and list the pod in `unconfirmed`, because no kubelet can confirm that it stopped.
+    `drain` should list the pod in `unconfirmed`, and fail unless the caller accepts such a pod.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1, stops_after="never")
     with pytest.raises(DrainError, match="time is up"):
         await drain(pool.cluster.client, node, timeout=2, grace_period=0)
     await pool.cluster.patch(NODES, node, {"metadata": {"annotations": {"realapi/dead": "true"}}})
-    result = await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS, grace_period=0)
+    with pytest.raises(DrainError, match="1 pod unconfirmed"):
+        await asyncio.wait_for(drain(pool.cluster.client, node), GIVE_UP_SECONDS)
+    result = await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS, skip_wait_for_delete_timeout=1)
     (pod,) = await pool.pods(node)
     assert result.nodes[node].unconfirmed == (pod,)
     assert ["unconfirmed" in line for line in warnings(caplog)] == [True]

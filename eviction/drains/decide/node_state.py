@@ -52,6 +52,7 @@ class NodeState:
         node: The Node object as it was read before the last list. None until then.
         unreadable: The decoding error of each pod that could not be decoded, by `namespace/name`.
         staying_claims: The PersistentVolumeClaims of the listed pods that remain on the node.
+        staying_inline_volumes: The `Pod.inline_volumes` of those pods.
         leaving_claims: The PersistentVolumeClaims of all pods that this drain has ever had to remove.
         evicted: The `namespace/name` of each pod whose eviction was accepted, by UID.
         last_evicted_at: When the last eviction was accepted.
@@ -68,6 +69,7 @@ class NodeState:
     node: Node | None = None
     unreadable: Mapping[str, str] = field(factory=dict)
     staying_claims: frozenset[ClaimKey] = frozenset()
+    staying_inline_volumes: frozenset[str] = frozenset()
     leaving_claims: set[ClaimKey] = field(factory=set)
     evicted: dict[str, str] = field(factory=dict)
     last_evicted_at: float = -math.inf
@@ -113,9 +115,15 @@ class NodeState:
 
     def wait_ends_at(self, pod: PodState) -> float:
         """Return when the drain stops waiting for a terminating pod. The result can be infinity."""
-        if self.unreachable:
-            return pod.grace_ends_at  # no kubelet will confirm that the pod has stopped (cluster-api#1870)
+        if self.node is not None and self.node.is_deleted:
+            return pod.grace_ends_at  # whoever deletes a Node declares that its machine is gone
         return pod.grace_ends_at + self.options.skip_after_seconds
+
+    def unconfirmed(self, now: float) -> set[PodState]:
+        """Return the terminating pods whose grace period has ended, if no kubelet can confirm that they have stopped."""
+        if not self.unreachable:
+            return set()
+        return {pod for pod in self._pods.values() if pod.state in LEAVING and pod.grace_ends_at <= now + EARLY}
 
     def _is_skipped(self, pod: PodState, now: float) -> bool:
         """Return whether `skip_wait_for_delete_timeout` has expired for a terminating pod."""
@@ -155,8 +163,9 @@ class NodeState:
                 known.move(Event.NO_EFFECT, now)
         self._find_returned_pods(now)
 
-        staying = (pod for pod in listed.pods if self._keeps_its_volumes(pod, now))
+        staying = [pod for pod in listed.pods if self._keeps_its_volumes(pod, now)]
         self.staying_claims = frozenset(claim for pod in staying for claim in pod.claims)
+        self.staying_inline_volumes = frozenset(name for pod in staying for name in pod.inline_volumes)
 
     def _keeps_its_volumes(self, pod: Pod, now: float) -> bool:
         """Return whether a listed pod stays on the node, so that the drain must not wait for its volumes to detach."""

@@ -33,7 +33,9 @@ def evictable(state: NodeState, now: float) -> list[PodState]:
     if all(pod.order is Order.ORDINARY for pod in pending):
         return pending
 
-    ordinary = [pod for pod in pending + state.leaving(now) if pod.order is Order.ORDINARY]
+    # On an unreachable node, a pod is never seen to stop, so others wait only for its grace period (cluster-api#1870).
+    stopping = set(state.leaving(now)) - state.unconfirmed(now)
+    ordinary = [pod for pod in (*pending, *stopping) if pod.order is Order.ORDINARY]
     waiting: set[Order] = set()
     if ordinary or state.unreadable:  # a pod that cannot be decoded may be an ordinary pod
         waiting.add(Order.LAST)

@@ -8,7 +8,7 @@ of its VolumeAttachment shows that the operation has finished. `NodeVolumes.atta
 2. Check which of them still exist (`_find_attached`).
 3. Leave out the volumes of the pods that stay on the node, such as DaemonSet pods (`_without_staying`).
 
-The RBAC permissions for these requests are optional. Without them, the result is an estimate from the node's status.
+Without the RBAC permissions for these requests, the result is an estimate from the node's status.
 """
 
 from __future__ import annotations
@@ -17,13 +17,14 @@ import asyncio
 import hashlib
 import logging
 import math
-from collections.abc import Set
 from typing import Any, Final
 
+import msgspec
 from attrs import define, field, frozen
 
 from eviction.decide.fields import read
-from eviction.drains.objects import ClaimKey, Node
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.objects import ClaimKey, InTreeSource, Node
 from eviction.drains.send.requests import Client, list_objects, read_object
 from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource
@@ -136,33 +137,43 @@ class NodeVolumes:
         """Whether a volume has been seen attached to the node, and is not known to be detached."""
         return bool(self._may_exist)
 
+    @property
+    def may_overlook_detaching(self) -> bool:
+        """Whether a volume that has left the node's status may still be detaching, unseen by the drain."""
+        error = self._finder.list_error
+        if self._has_listed or error is None:
+            return False
+        # A server that does not serve VolumeAttachments has none, unless a volume shows that a proxy sent the 404.
+        return error.status == 403 or self.has_seen_attachments
+
     def on_node(self, node: Node) -> None:
         """Remember the volumes in a node's status, because they disappear from it before they are detached."""
         attachments = _volumes_in_status(node).keys()
         self._may_exist |= attachments
         self._ever_in_status |= attachments
 
-    async def attached(self, node: Node, staying: Set[ClaimKey], leaving: Set[ClaimKey]) -> AttachedVolumes:
+    async def attached(self, node: Node, state: NodeState) -> AttachedVolumes:
         """Return the volumes that still have to be detached from the node.
 
         Args:
             node: The node, as it has just been read.
-            staying: The PersistentVolumeClaims of the pods that stay on the node.
-            leaving: The PersistentVolumeClaims of the pods that had to leave it.
+            state: Knows the volumes of the pods that stay on the node, and of those that had to leave it.
 
         Raises:
             ApiError: A request failed in a way that is worth retrying.
         """
         async with self._finder.slots:
             attached = await self._find_attached(node)
-            found = await self._without_staying(attached, node, staying, len(leaving - staying))
+            found = await self._without_staying(attached, node, state)
         if self._has_listed or len(found.names) > found.may_stay:
             return found
         # An estimate is about to end the wait. The list's 403 or 404 may have been transient, so list once more.
         # The nodes without a known volume share one such list, so that a missing permission does not delay each of them.
-        since = asyncio.get_running_loop().time() if self._may_exist else self._finder.rejected_since
+        # A strict drain cannot finish without the list, so it has to notice when the permission is granted.
+        needs_own_list = bool(self._may_exist) or (state.options.strict and self.may_overlook_detaching)
+        since = asyncio.get_running_loop().time() if needs_own_list else self._finder.rejected_since
         await self._add_listed(node, since=since)
-        return await self.attached(node, staying, leaving) if self._has_listed else found
+        return await self.attached(node, state) if self._has_listed else found
 
     async def _add_listed(self, node: Node, *, since: float) -> None:
         self._may_exist |= await self._finder.names(node.metadata.name, since=since)
@@ -186,9 +197,7 @@ class NodeVolumes:
             finder.warn_if_rejected()
         return attached
 
-    async def _without_staying(
-        self, attached: dict[str, str], node: Node, staying: Set[ClaimKey], leaving_count: int
-    ) -> AttachedVolumes:
+    async def _without_staying(self, attached: dict[str, str], node: Node, state: NodeState) -> AttachedVolumes:
         """Remove the volumes of the pods that stay on the node from `attached`.
 
         If the claims of those pods cannot be read, estimate how many of the remaining volumes are theirs.
@@ -197,20 +206,20 @@ class NodeVolumes:
             return AttachedVolumes()
         unreadable_claims = 0
         claim_error = None
-        unexplained = set(self._ever_in_status)
-        for claim in staying:
+        staying = {_attachment_of(volume, state.name) for volume in state.staying_inline_volumes}
+        for claim in state.staying_claims:
             try:
-                names = await self._volume_names(claim, node.metadata.name)
+                staying |= await self._volume_names(claim, state.name)
             except ApiError as error:
                 if error.status not in _NOT_WORTH_RETRYING:
                     raise
                 if not is_gone(error):  # a claim that does not exist has no volume
                     unreadable_claims += 1
                     claim_error = error
-                continue
-            attached = {name: volume for name, volume in attached.items() if names.isdisjoint((name, volume))}
-            unexplained -= names
 
+        attached = {name: volume for name, volume in attached.items() if staying.isdisjoint((name, volume))}
+        unexplained = self._ever_in_status - staying
+        leaving_count = len(state.leaving_claims - state.staying_claims)
         may_stay = min(
             unreadable_claims,
             # A claim need not have an attached volume. To be safe, assume that the leaving pods' claims do. So without
@@ -229,21 +238,30 @@ class NodeVolumes:
             volume = read(await read_object(client, CLAIMS, *claim), "spec", "volumeName")
             if not volume:
                 return set()  # the claim is not bound yet, so do not cache the result
-            csi: Any = read(await read_object(client, VOLUMES, None, volume), "spec", "csi") or {}
-            attachment = _attachment_name(csi.get("driver", ""), csi.get("volumeHandle", ""), node)
-            self._names_by_claim[claim] = {volume, attachment}
+            spec = read(await read_object(client, VOLUMES, None, volume), "spec")
+            self._names_by_claim[claim] = {volume, _attachment_of(_attached_name(spec), node)}
         return self._names_by_claim[claim]
+
+
+def _attached_name(spec: Any) -> str:
+    """Return the name that a PersistentVolume with this spec has in a node's status, or "" if that is unknown."""
+    if csi := read(spec, "csi"):
+        return f"{_CSI_PREFIX}{read(csi, 'driver')}^{read(csi, 'volumeHandle')}"
+    try:
+        return msgspec.convert(spec, InTreeSource).attached_name or ""
+    except msgspec.ValidationError:
+        return ""
 
 
 def _volumes_in_status(node: Node) -> dict[str, str]:
     """Return the volume names in a node's `status.volumesAttached`, by the name of their VolumeAttachment."""
-    volumes = {}
-    for volume in node.status.volumes_attached or ():
-        driver, _, handle = volume.name.removeprefix(_CSI_PREFIX).partition("^")
-        volumes[_attachment_name(driver, handle, node.metadata.name)] = volume.name
-    return volumes
+    names = (volume.name for volume in node.status.volumes_attached or ())
+    return {_attachment_of(name, node.metadata.name): name for name in names}
 
 
-def _attachment_name(driver: str, handle: str, node: str) -> str:
-    """Compute the name of a VolumeAttachment, as `getAttachmentName` in Kubernetes' pkg/volume/csi does."""
+def _attachment_of(volume: str, node: str) -> str:
+    """Compute the name of the VolumeAttachment for a volume in a node's status, as `getAttachmentName` in Kubernetes'
+    pkg/volume/csi does. A volume without a CSI driver has no VolumeAttachment, so the result merely identifies it.
+    """
+    driver, _, handle = volume.removeprefix(_CSI_PREFIX).partition("^")
     return f"csi-{hashlib.sha256(f'{handle}{driver}{node}'.encode()).hexdigest()}"

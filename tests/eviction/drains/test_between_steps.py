@@ -384,7 +384,7 @@ async def test_pod_on_an_unreachable_node_is_not_also_reported_as_skipped(server
     """
     server.pod(*server.nodes(1), stops_after=None)
     server.later(2, server.report, "n0", "Unknown")
-    node = (await drain(api, "n0")).nodes["n0"]
+    node = (await drain(api, "n0", skip_wait_for_delete_timeout=1)).nodes["n0"]
     assert (node.unconfirmed, node.skipped) == (("default/web-0",), ())
 
 

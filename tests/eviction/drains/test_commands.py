@@ -593,22 +593,19 @@ async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
 
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("dies_at", [0, 10, 50])
-async def test_unreachable_node_leaves_pods_unconfirmed(
-    server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_unreachable_node_leaves_pods_unconfirmed(server: Simulation, api: Any, dies_at: int) -> None:
     """When a node is or becomes unreachable, `drain` should evict its pods as their PDB allows, wait for their grace
-    period, and then list them in `unconfirmed`, because no kubelet confirms that they stopped.
+    period, and then fail and list them in `unconfirmed`, because no kubelet confirms that they stopped.
     """
     server.nodes(1)
     server.budget("web", 1)
     pods = [server.pod("n0", stops_after=None) for _ in range(2)]
     server.report("n0", "False")
     server.later(dies_at, server.report, "n0", "Unknown")
-    result = await drain(api, "n0", timeout=100)
+    result = (await failing_drain(api, "n0", timeout=None)).result
     assert result.nodes["n0"].unconfirmed == tuple(f"default/{pod}" for pod in pods)
     assert (server.elapsed, server.on("n0")) == (max(dies_at, 2 + GRACE), pods)
-    assert ["unconfirmed" in line for line in logged(caplog)] == [True]
-    await drain(api, "n0", timeout=2)  # the grace period does not begin again
+    await drain(api, "n0", timeout=3, skip_wait_for_delete_timeout=1)  # the grace period does not begin again
 
 
 # ---------------------------------------------------------------- reports and cost

@@ -119,17 +119,6 @@ async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: An
     )
 
 
-async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: Any) -> None:
-    """When a drained node is uncordoned while another node is still draining, `drain` should neither cordon it again
-    nor evict its new pods.
-    """
-    server.pod(server.nodes(2)[1], stops_after=9)
-    server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
-    server.later(4, server.pod, "n0", "db")
-    await drain(api, ["n0", "n1"])
-    assert (server.cordoned("n0"), server.on("n0")) == (False, ["db-1"])
-
-
 # ---------------------------------------------------------------- critical pods
 
 
@@ -535,7 +524,7 @@ async def test_timed_out_requests_are_retried(server: Simulation, api: Any, whic
             "not safe to switch off; 1 pod left",
         ),
         ({"stops_after": None}, {"skip_wait_for_delete_timeout": 1}, "not safe to switch off; 1 pod skipped"),
-        ({"stops_after": None}, {}, "not safe to switch off; 1 pod unconfirmed"),
+        ({"stops_after": None}, {"skip_wait_for_delete_timeout": 1}, "not safe to switch off; 1 pod unconfirmed"),
     ],
 )
 async def test_strict_drain_fails_if_anything_remains(

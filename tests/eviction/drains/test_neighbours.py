@@ -311,13 +311,13 @@ async def test_drain_waits_only_for_volumes_of_evicted_pods(
 
 
 @pytest.mark.parametrize(
-    ("options", "seconds"), [({}, 120.5), ({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": None}, 7)]
+    ("options", "seconds"), [({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": 9}, 7)]
 )
 async def test_drain_succeeds_with_a_warning_if_a_volume_stays_attached(
     server: Simulation, api: Any, options: Any, seconds: float, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a volume is still attached after `volume_timeout` or `timeout`, `drain` should succeed anyway, and name the
-    volume in its result and in a warning.
+    """When a volume is still attached after an explicit `volume_timeout`, or an earlier `timeout`, `drain` should succeed,
+    and name the volume in its result and in a warning.
     """
     server.pod(*server.nodes(1), "db", detaches_after=900)
     result = await drain(api, "n0", **options)
@@ -325,16 +325,10 @@ async def test_drain_succeeds_with_a_warning_if_a_volume_stays_attached(
     assert logged(caplog) == ["n0: drained; 1 volume still attached: db-0"]
 
 
-@pytest.mark.parametrize("why", ["argument", "unreachable"])
-async def test_volume_wait_is_skipped_if_disabled_or_the_node_is_unreachable(
-    server: Simulation, api: Any, stateful: str, why: str
-) -> None:
-    """When `wait_for_volumes` is False or a node is unreachable, `drain` should return without waiting for the node's
-    volumes to detach.
-    """
-    server.report(stateful, "Unknown" if why == "unreachable" else "True")
-    result = await drain(api, stateful, wait_for_volumes=why != "argument")
-    assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ("db-0",) if why == "unreachable" else ())
+async def test_volume_wait_can_be_disabled(server: Simulation, api: Any, stateful: str) -> None:
+    """When `wait_for_volumes` is False, `drain` should return without waiting for the node's volumes to detach."""
+    result = await drain(api, stateful, wait_for_volumes=False)
+    assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ())
 
 
 @pytest.mark.parametrize("resource", [CLAIMS, VOLUMES])
@@ -374,7 +368,7 @@ async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, 
     checked" instead of assuming that the volumes are detached.
     """
     server.faults.add(match("list", ATTACHMENTS), fault, times=None)
-    assert "n0: drained; volumes not checked" in str(await drain(api, stateful, timeout=20))
+    assert "n0: time is up; volumes not checked" in str(await failing_drain(api, stateful, timeout=20))
     assert server.elapsed == pytest.approx(20)
 
 

@@ -20,8 +20,8 @@ from .simulation import PODS
 async def test_volume_that_stays_attached_fails_the_drain_only_in_strict_mode(
     server, api, strict, deadline_seconds, volume_timeout, timed_out
 ):
-    """When an evicted pod's volume does not detach from the node in time, the drain should fail only if the caller
-    passed `strict=True`.
+    """When an evicted pod's volume does not detach from the node in time, a drain with a `volume_timeout` should
+    fail only if the caller passed `strict=True`.
     """
     server.pod(*server.nodes(1), detaches_after=500)
     deadline = in_seconds(deadline_seconds)

@@ -48,10 +48,10 @@ async def test_uncordon_is_still_reverted_after_a_cancelled_reconcile(server: Si
 
 async def test_empty_node_is_done_if_the_deadline_interrupts_a_poll(server: Simulation, api: Any) -> None:
     """When all pods are gone and a drain's deadline expires while it is checking for attached volumes, the drain should
-    still report success. By default, waiting for volumes to detach is only best effort.
+    still report success if the caller accepts attached volumes.
     """
     server.pod(*server.nodes(1), detaches_after=900)
-    async with drainer_of(api) as drainer:
+    async with drainer_of(api, volume_timeout=60) as drainer:
         deadline = in_seconds(5)
         for pause in (1, 2):
             await drainer.step("n0", deadline=deadline)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from eviction import drain
+import pytest
+
+from eviction import DrainError, drain
 
 from .observing import drainer_of, in_seconds
 from .simulation import GRACE, PODS, Simulation
@@ -36,5 +38,6 @@ async def test_wait_counts_from_the_original_deletion(server: Simulation, api: A
     server.delete(PODS, server.pod(*server.nodes(1), stops_after=None))
     server.report("n0", "Unknown")
     await asyncio.sleep(20)
-    await drain(api, "n0")
+    with pytest.raises(DrainError, match="1 pod unconfirmed"):
+        await drain(api, "n0")
     assert server.elapsed == GRACE + 1  # its deletion timestamp is rounded down

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
-from eviction import drain
+from eviction import DrainError, drain
 from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults, match
@@ -83,10 +84,13 @@ async def test_strict_drain_warns_if_a_queued_node_is_deleted(
 async def test_drain_warns_if_volume_attachments_are_not_served(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, detaches_after: float | None
 ) -> None:
-    """When the list of VolumeAttachments gets a 404, the drain of a node with a volume should log a warning."""
+    """When the list of VolumeAttachments gets a 404, the drain of a node with a volume should log a warning, and
+    fail if it is strict.
+    """
     server.pod(*server.nodes(1), detaches_after=detaches_after)
     server.faults.add(match("list", ATTACHMENTS), faults.Answer(404, "default backend"), times=None)
-    assert (await drain(api, "n0", strict=True)).done
+    with pytest.raises(DrainError, match="volumes not checked") if detaches_after else nullcontext():
+        await drain(api, "n0", strict=True)
     assert caplog.text.count("would wait until volumes are detached") == bool(detaches_after)
 
 
@@ -109,13 +113,13 @@ async def test_rejected_list_of_attachments_is_repeated(
 async def test_forbidden_attachments_are_not_polled(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a strict drain may never list VolumeAttachments, it should try twice, warn once, and end as soon as the
+    """When a drain may never list VolumeAttachments, it should try twice, warn once, and end as soon as the
     volume begins to detach.
     """
     server.pod(*server.nodes(1), stops_after=1)
     server.later(5, server.attach("n0", "data", 100))
     server.forbid(ATTACHMENTS)
-    await drain(api, "n0", strict=True)
+    await drain(api, "n0")
     assert (server.elapsed, len(server.lists(ATTACHMENTS))) == (6, 2)
     assert caplog.text.count("right to list volumeattachments") == 1
 
