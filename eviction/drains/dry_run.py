@@ -3,7 +3,7 @@
 1. Read the node and its pods, and dry-run the cordon (`_read`).
 2. Dry-run the eviction of each pod that the drain's options permit, and retry transient errors (`_check_pod`).
 3. For a pod that a PodDisruptionBudget (PDB) rejects, read the PDB to see whether waiting could help
-   (`_would_wait_forever`).
+   (`_would_wait_forever`). If its status may count finished pods, list its pods too (`_stuck_reason`).
 4. With `strict`, repeat from step 2 for the rejected pods until the deadline, as `kubectl drain --dry-run=server` does.
 
 A dry run judges each pod alone: an accepted eviction does not use up a disruption that the PDB allows.
@@ -12,6 +12,7 @@ A dry run judges each pod alone: an accepted eviction does not use up a disrupti
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final
@@ -19,13 +20,15 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from eviction.decide.backoff import needs_human, requested_wait
+from eviction.decide.budget import BudgetKey
 from eviction.decide.deadline import Deadline
+from eviction.decide.pods import FINISHED
 from eviction.decide.refusal import UNANSWERED, RefusalKind
 from eviction.drains.decide.known_budgets import KnownBudget
 from eviction.drains.decide.node_state import NodeState
 from eviction.drains.decide.options import DrainOptions
 from eviction.drains.decide.pod_state import PodState, State
-from eviction.drains.decide.report import report_pods
+from eviction.drains.decide.report import may_be_running, report_pods
 from eviction.drains.objects import BUDGET_VERSIONS
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.send import requests
@@ -34,6 +37,8 @@ from informer.core.errors import ApiError, is_gone
 
 KUBECTL_RETRY_SECONDS: Final = 5.0
 """The interval at which `kubectl drain` retries a rejected eviction."""
+UNREACHABLE: Final = "the node is unreachable"
+"""The words with which the `NodeProgress.problem` of a dry run begins if the node's pods would not be seen to stop."""
 
 _RETRY_DELAYS: Final = (1.0, 2.0)
 """The seconds before each retry of an eviction that met a server error, an overloaded server or a timeout."""
@@ -58,6 +63,8 @@ class DryRun:
     _attempt: Callable[[Callable[[], Awaitable[None]]], Coroutine[Any, Any, ApiError | None]]
     _budgets: dict[str, list[KnownBudget] | None] = field(factory=dict)  # by namespace; None if listing them failed
     _lock: asyncio.Lock = field(factory=asyncio.Lock)
+    _stuck_reasons: dict[BudgetKey, str | None] = field(factory=dict)  # caches `_stuck_reason`
+    _pods_lock: asyncio.Lock = field(factory=asyncio.Lock)  # separate, so that no list of PDBs waits for one of pods
 
     async def report(self, name: str) -> NodeProgress:
         """Return which pods would be evicted from a node, and what would block its drain."""
@@ -68,13 +75,17 @@ class DryRun:
         while True:
             errors += await run_all(self._check_pod(pod, accepted) for pod in rejected)
             rejected = [pod for pod in rejected if pod.attempts.refusal is not None]
-            progress = report_pods(state, _NOW)
-            needs_person = progress.failed or any(errors) or _has_permanent_problem(state, rejected)
+            needs_person = any(errors) or _has_permanent_problem(state, rejected)
             stuck = [pod for pod in rejected if await self._would_wait_forever(pod)]
             if needs_person or not self._should_retry(rejected):
                 break
             await asyncio.sleep(KUBECTL_RETRY_SECONDS)
 
+        progress = report_pods(state, _NOW)
+        problem = _describe_first_error(name, errors)
+        if self._would_leave_pods_unconfirmed(state):
+            needs_person = True
+            problem = problem or f"{UNREACHABLE}, so evicted {may_be_running(self._options)}"
         would_time_out = not needs_person and bool(rejected if self._options.strict else stuck)
         # While a pod needs consent, the ordinary report names only that pod. A dry run names every pod that blocks.
         reasons = {**progress.blocked, **{pod.ref.key: pod.reason for pod in state.pending()}}
@@ -82,11 +93,19 @@ class DryRun:
             progress,
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
-            problem=_describe_first_error(name, errors),
+            problem=problem,
             blocked={key: reason for key, reason in reasons.items() if key not in accepted},
             evicted=tuple(sorted(accepted)),
             dry_run=True,
         )
+
+    def _would_leave_pods_unconfirmed(self, state: NodeState) -> bool:
+        """Return whether a real drain would fail because no kubelet confirms that the evicted pods have stopped."""
+        accepts_them = self._options.skip_after_seconds < math.inf and not self._options.strict
+        if accepts_them or not state.unreachable:
+            return False
+        # The API server deletes a finished pod without waiting for the kubelet.
+        return any(pod.ref.phase not in FINISHED for pod in state.pods)
 
     def _should_retry(self, rejected: list[PodState]) -> bool:
         """Return whether to try the rejected evictions again after a pause."""
@@ -150,8 +169,29 @@ class DryRun:
         if budgets is None:
             # Assume the worst, unless the disruption controller has merely not processed the PDB yet.
             return refusal.kind is not RefusalKind.BUDGET_NOT_OBSERVED
-        pod.budget_reason = next((known.stuck_reason for known in budgets if known.budget.selects(pod.ref)), "")
-        return bool(pod.budget_reason)
+        known = next((known for known in budgets if known.budget.selects(pod.ref)), None)
+        if known is None:
+            return False
+        # A Job's pod finishes by itself, and can then be evicted.
+        reason = known.stuck_reason if pod.workload.kind == "Job" else await self._stuck_reason(known)
+        pod.budget_reason = reason or ""
+        return reason != ""
+
+    async def _stuck_reason(self, known: KnownBudget) -> str | None:
+        """Return why a PDB will never allow a disruption, "" if it may, or None if its pods could not be listed."""
+        if known.stuck_reason or known.spare_pods is None:
+            return known.stuck_reason
+        key = known.budget.namespace, known.budget.name
+
+        async def list_pods() -> None:
+            pods = await requests.find_pods(self._client, known.budget.namespace, known.label_selector)
+            self._stuck_reasons[key] = known.stuck_reason_among(pods)
+
+        async with self._pods_lock:
+            if key not in self._stuck_reasons:
+                self._stuck_reasons[key] = None
+                await self._attempt(list_pods)
+        return self._stuck_reasons[key]
 
     async def _budgets_of(self, namespace: str) -> list[KnownBudget] | None:
         """Return the PDBs of a namespace, which are listed only once. Return None if that list failed."""
@@ -175,8 +215,8 @@ class DryRun:
 
 
 def _has_permanent_problem(state: NodeState, rejected: list[PodState]) -> bool:
-    """Return whether a pod cannot be decoded, or was rejected for a reason that only a person can fix."""
-    if state.unreadable:
+    """Return whether a pod cannot be decoded, needs consent, or was rejected for a reason that only a person can fix."""
+    if state.unreadable or any(pod.needs_human for pod in state.pending()):
         return True
     return any(pod.attempts.refusal is not None and needs_human(pod.attempts.refusal) for pod in rejected)
 

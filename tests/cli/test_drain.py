@@ -370,6 +370,16 @@ async def test_leftover_fails_the_command_unless_a_flag_accepts_it(server: Simul
     assert (await cli("drain", "n0", flag, "1s" if flag == "--volume-timeout" else "1")).code == 0
 
 
+@pytest.mark.parametrize("mode", ["--dry-run=client", "--dry-run=server", "--dry-run=server --timeout=1m"])
+async def test_dry_run_of_an_unreachable_node(server: Simulation, cli: Cli, mode: str) -> None:
+    """When an unreachable node has a pod, a dry run should exit with the code that the real drain would have."""
+    server.pod("n0")
+    server.report("n0", "Unknown")
+    skip = "--skip-wait-for-delete-timeout=1"
+    codes = [(await cli("drain", "n0", *mode.split(), *flags)).code for flags in ([], [skip], [skip, "--strict"])]
+    assert codes == [1, 0, 1]
+
+
 async def test_uncordoned_node_fails_the_command(server: Simulation, cli: Cli) -> None:
     """When someone uncordons a drained node while the command waits for another node, it should exit with 1."""
     server.pod("n1", stops_after=9)

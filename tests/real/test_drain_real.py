@@ -230,6 +230,27 @@ async def test_terminating_pod_on_an_unreachable_node_is_unconfirmed(
     assert ["unconfirmed" in line for line in warnings(caplog)] == [True]
 
 
+@pytest.mark.parametrize(
+    ("spec", "expected", "advice"), [({}, 0, "it expects no pods"), ({"minAvailable": 1}, 2, "add a replica")]
+)
+async def test_dry_run_sees_through_the_counts_of_a_pdb(pool: Pool, spec: Any, expected: int, advice: str) -> None:
+    """When a PDB expects no pods, or counts a finished pod, a dry run should predict that it never allows a disruption."""
+    cluster, (node,) = pool.cluster, await pool.nodes(1)
+    await pool.app("web", 1)
+    leftover = pool.template("leftover", nodeSelector={"no": "node"})
+    leftover["metadata"] |= {"name": "leftover", "namespace": pool.namespace}
+    await cluster.create(PODS, leftover)
+    await cluster.patch(
+        PODS, "leftover", {"status": {"phase": "Failed"}}, namespace=pool.namespace, subresource="status"
+    )
+    selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web", "leftover"]}]}
+    metadata = {"name": "web", "namespace": pool.namespace}
+    await cluster.create(BUDGETS, {"metadata": metadata, "spec": {"selector": selector, **spec}})
+    await pool.status(BUDGETS, "web", observedGeneration=1, currentHealthy=1, expectedPods=expected)
+    report = (await drain(cluster.client, node, dry_run=True)).nodes[node]
+    assert (report.failed, advice in report.message) == (True, True)
+
+
 async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None:
     """When the server has PDBs only in policy/v1beta1, the drain should watch that version."""
     name = await old.namespace()
