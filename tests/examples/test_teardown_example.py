@@ -6,7 +6,6 @@ import asyncio
 import runpy
 import signal
 import sys
-from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
@@ -34,15 +33,52 @@ def add_pool(server: FakeApiServer, name: str, timeout: str = "1h", *, terminati
     server.create(PODS, {"metadata": owned, "spec": {"nodeName": name}, "status": {"phase": "Running"}})
 
 
+def record_start(server: FakeApiServer, node: str, pool_uid: str) -> None:
+    """Cordon a node, and annotate it as if its drain had begun long ago."""
+    annotations = {example("teardown").SINCE: f"{pool_uid} 1999-01-01T00:00:00+00:00"}
+    server.patch(NODES, node, {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
+
+
+@pytest.mark.parametrize("before", ["schedulable", "cordoned by a person", "drained for an earlier NodePool"])
+async def test_timeout_counts_from_the_start_of_the_drain(before: str) -> None:
+    """When a NodePool is deleted while it is quarantined, and corrected after its timeout, it should still be drained."""
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        evictions = FakeEvictions(server)
+        add_pool(server, "blue", "1")
+        if before == "cordoned by a person":
+            server.patch(NODES, "blue", {"spec": {"unschedulable": True}})
+        elif before == "drained for an earlier NodePool":
+            record_start(server, "blue", "another-uid")
+        async with running(example("teardown").run(api, "default", set(), now)):
+            await asyncio.sleep(300)
+            server.patch(NODEPOOLS, "blue", {"spec": {"nodeDrainTimeout": "1m"}}, namespace="default")
+            await asyncio.sleep(15)
+    assert evictions.evicted == ["default/blue"]
+
+
+async def test_start_of_the_drain_survives_a_restart_and_a_second_cordon(caplog: pytest.LogCaptureFixture) -> None:
+    """When the example is restarted and finds the node uncordoned, it should cordon it again and keep the deadline."""
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        FakeEvictions(server)
+        add_pool(server, "blue", "100s")
+        server.create(BUDGETS, budget("blue", {"app": "blue"}, allowed=0))
+        for has_timed_out in (False, True):
+            server.patch(NODES, "blue", {"spec": {"unschedulable": None}})
+            async with running(example("teardown").run(api, "default", set(), now)):
+                await asyncio.sleep(55)
+            assert server.get(NODES, "blue")["spec"]["unschedulable"]
+            assert ("blue: timed out with 1 pods" in caplog.messages) == has_timed_out
+
+
 async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptureFixture) -> None:
     """When a PDB blocks one node and another node's drain has timed out, the example should try the first every 30
     seconds, evict nothing from the second, and log both.
     """
-    server = FakeApiServer([NODEPOOLS, NODES, PODS], now=lambda: datetime.now(UTC) - timedelta(minutes=2))
-    async with server, server.api_client() as api:
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
         evictions = FakeEvictions(server)
         add_pool(server, "blocked")
         add_pool(server, "late", "1m")
+        record_start(server, "late", server.get(NODEPOOLS, "late")["metadata"]["uid"])
         server.create(BUDGETS, budget("strict", {"app": "blocked"}, allowed=0))
         async with running(example("teardown").run(api, "default", set())):
             await asyncio.sleep(70)
@@ -95,7 +131,7 @@ async def test_all_nodes_are_cordoned_first_whatever_a_pool_is_called() -> None:
         add_pool(server, "green", "0s")
         async with running(example("teardown").run(api, "default", set())):
             await asyncio.sleep(5)
-        assert [request.plural for request in server.requests if request.name] == ["nodes", "nodes", "pods", "pods"]
+        assert [request.plural for request in server.requests if request.name] == ["nodes"] * 4 + ["pods"] * 2
 
 
 async def test_pass_without_a_requeue_causes_no_hot_loop() -> None:
