@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, ROUND_UP, Context, Decimal
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
@@ -22,6 +23,8 @@ _EXACT = Context(MAX_PREC, ROUND_UP, MIN_EMIN, MAX_EMAX)
 # Arithmetic has limited precision, because `1e2000000000` is valid and its exact sum with 1 would take gigabytes.
 _DIGITS = 1000
 _ARITHMETIC = Context(_DIGITS, ROUND_UP, MIN_EMIN, MAX_EMAX)
+# A format that only pads. Applied to the string, a precision would cut `1500m` to `15`, and `03` would turn `5` into `500`.
+_PADDING = re.compile(r"(.?[<>^])?([1-9][0-9]*)?s?", re.DOTALL)
 
 
 @leaf_type(field_checks.quantity("value"))
@@ -122,7 +125,7 @@ class Quantity(Decimal):
         return f"Quantity({str(self)!r})"
 
     def __format__(self, specifier: str, /, *_: Any) -> str:
-        if not specifier.endswith((*"eEfFgGn%,",)):
+        if _PADDING.fullmatch(specifier):
             return format(str(self), specifier)  # no numeric format is asked for, so `f"{size:>8}"` keeps the suffix
         if specifier.endswith((*"fF%",)):  # these write out every digit
             self._require_few_digits()

@@ -197,3 +197,20 @@ def test_quantity_accepts_a_float_subclass():
             return f"np.float64({float(self)})"
 
     assert str(Quantity(Float64(0.1))) == "100m"
+
+
+@pytest.mark.parametrize(
+    ("text", "specifier", "expected"),
+    [
+        ("1500m", ".2", "1.5"),
+        ("1500m", ">6.2", "   1.5"),
+        ("5", "03", "005"),
+        ("2k", "+f", "+2000"),
+        ("1Gi", "*^5s", "*1Gi*"),
+    ],
+)
+def test_formatting_never_changes_the_value_of_a_quantity(text: str, specifier: str, expected: str) -> None:
+    """When a format does more than pad, it should apply to the number, and never cut or extend the string."""
+    assert format(Quantity(text), specifier) == expected
+    with pytest.raises(ValueError, match="invalid format string"):
+        format(Quantity(text), ".2s")
