@@ -28,7 +28,7 @@ from informer.checks import openapi_formats, patterns
 from informer.codec import fields, raw_json
 from informer.codec.fields import Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import JsonType, Problem, are_plain
+from informer.core.problems import JsonType, Problem, are_plain, as_secret
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -160,14 +160,16 @@ def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
     expected = _EXPECTED.get(word)
     named = word == EMBEDDED and path[-1] != "metadata"
     field_schema = schema_at(root, path)
-    return Problem(
+    problem = Problem(
         path,
         value,
         _REASONS.get(word) or error.message,
         "" if expected is None else expected(error.validator_value),
+        expected_is_constant=True,
         expected_types=("string",) if named else types_of(field_schema),
         expected_is_plain="enum" in field_schema and are_plain(one for one in field_schema["enum"] if one is not None),
     )
+    return as_secret(problem) if value and field_schema.get("format") == "password" else problem
 
 
 def _json(value: object) -> str:

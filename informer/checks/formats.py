@@ -240,5 +240,5 @@ def json_type(raw: bytes) -> str:
 def _quoted(text: str) -> str:
     """Quote, escape and truncate a part of an untrusted value for use in a message."""
     text = readable(text)
-    short = ascii(text[:16])
-    return f"{short}..." if len(text) > 16 else short
+    head = "".join(text[:16].partition("://")[:2])  # a part of a URL may end in the middle of its password
+    return f"{head!a}..." if len(text) > len(head) else ascii(head)

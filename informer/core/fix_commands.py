@@ -23,6 +23,7 @@ from typing import Any, NamedTuple, Protocol
 
 from informer.core import fix_values
 from informer.core.fix_values import MARK, NewValue
+from informer.core.masking import MASK
 from informer.core.problems import Path, Problem, excerpt
 from informer.core.resource import Resource, built_in_kind
 
@@ -288,9 +289,9 @@ def _needs_version_test(problem: Problem, resource: Resource) -> bool:
 
 def _can_test(value: str) -> bool:
     """Return whether a `test` operation can compare this JSON value after kubectl has parsed it as YAML."""
-    if value[0] in "[{" and "null" in value:
-        return False  # The JSON patch library of Kubernetes 1.20 panics when it compares a list that contains null.
-    try:  # This also fails for a long value, which `Problem` has truncated.
+    if MASK in value:
+        return False
+    try:  # This also fails for an object, a list or a long value, which `Problem` has shortened.
         json.loads(value, parse_constant=_reject, parse_int=_int64, parse_float=_finite)
     except ValueError:
         return False

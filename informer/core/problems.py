@@ -7,16 +7,15 @@ import re
 from collections.abc import Iterable
 from typing import Literal, TypeAlias, get_args
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from informer.core.arguments import require_iterable, require_string
+from informer.core.masking import MASK, mask_credentials, mask_value
 
 Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
-# The `no_command` of `checks.known_bad`. It identifies that check's problem, even if a user's function wraps the check.
-RELEASE_THE_KEY = "remove the key from the known-bad keys, then call relist()"
 
 # The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
 # fix commands need no escaping.
@@ -86,7 +85,7 @@ def readable(text: str) -> str:
 
 def _short_value(text: str) -> str:
     require_string("the value of a Problem", text)
-    return excerpt(readable(text))
+    return excerpt(readable(mask_value(text)))
 
 
 def _readable(escape: re.Match[str]) -> str:
@@ -100,21 +99,27 @@ def _short_reason(text: str) -> str:
     return excerpt(text, _REASON_LIMIT)
 
 
+def _masked_reason(text: str) -> str:
+    require_string("each of reason, expected and no_command", text)
+    return _short_reason(mask_credentials(text))
+
+
 @frozen
 class Problem:
     """One invalid field of an object, as reported by a check or a decoder.
 
-    The constructor truncates the strings and escapes unprintable characters, so they are safe to log.
+    The constructor makes the strings safe to log. It truncates them, escapes unprintable characters, masks the
+    credentials of a URL, and drops the contents of an object or a list.
 
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
             field.
-        value: The invalid value as JSON. A long value is truncated and is then no longer valid JSON. Empty if the field
-            is missing or unknown, or if the resource is sensitive.
+        value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, the value of a secret field is `***`,
+            and a long value is truncated. Empty if the field is missing or unknown, or if the resource is sensitive.
         reason: Why the value is invalid.
         expected: A short description of a valid value, such as `a duration such as 10m`.
-        expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown for a
-            sensitive resource.
+        expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown in an
+            Event, for a secret field, or for a sensitive resource.
         expected_types: The JSON types that a valid value can have, such as `("integer",)`, or empty if unknown. With
             `("string",)`, the fix command quotes the new value.
         no_command: If replacing the value is not the right fix, the reason why. No fix command is then offered for
@@ -131,7 +136,7 @@ class Problem:
 
     path: Path = field(converter=_path)
     value: str = field(converter=_short_value)
-    reason: str = field(converter=_short_reason)
+    reason: str = field(converter=_masked_reason)
     expected: str = field(default="", converter=_short_reason)
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
@@ -154,9 +159,28 @@ class Problem:
         return f"{text} (expected: {self.expected})" if self.expected else text
 
 
+def as_secret(problem: Problem) -> Problem:
+    """Return a problem of a field that is declared secret. The reason is hidden too, because it may quote the value."""
+    is_container = problem.value.startswith(("{", "["))  # a fix command needs to know that, and it shows nothing
+    return concealed(problem, problem.value if is_container else MASK, "the value is refused (not shown: it is secret)")
+
+
+def concealed(problem: Problem, value: str, reason: str) -> Problem:
+    """Return a problem with another value and reason, and without anything else that may depend on the object."""
+    return evolve(
+        problem, value=value, reason=reason, expected=problem.expected if problem.expected_is_constant else ""
+    )
+
+
+class KnownBadProblem(Problem):
+    """The problem of `checks.known_bad`. Its class identifies it, even if a user's function wraps the check."""
+
+    __slots__ = ()
+
+
 def is_known_bad(problems: Iterable[Problem]) -> bool:
     """Return whether an object with these problems was taken out of service by its key."""
-    return any(problem.no_command == RELEASE_THE_KEY for problem in problems)
+    return any(isinstance(problem, KnownBadProblem) for problem in problems)
 
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
-from attrs import define, evolve, field, frozen
+from attrs import define, field, frozen
 from msgspec.structs import replace
 
 from informer.codec import raw_json
@@ -15,7 +16,7 @@ from informer.core import fix_commands
 from informer.core._base_errors import ContentNotKeptError
 from informer.core.arguments import require_member, require_string
 from informer.core.objects import ObjectMeta
-from informer.core.problems import Problem, excerpt
+from informer.core.problems import Problem, concealed, excerpt
 from informer.core.resource import Resource
 
 _SHOWN = 10
@@ -75,7 +76,7 @@ class QuarantinedObject:
         require_member("metadata", self.metadata, "annotations", "an ObjectMeta")
         object.__setattr__(self, "metadata", set_identity(replace(self.metadata, annotations={}), self))
         if self.resource.sensitive:
-            object.__setattr__(self, "problems", tuple(_without_value(problem) for problem in self.problems))
+            object.__setattr__(self, "problems", tuple(concealed(problem, "", _HIDDEN) for problem in self.problems))
             object.__setattr__(self, "_raw", Content(None))
 
     @property
@@ -110,10 +111,7 @@ class QuarantinedObject:
     @property
     def summary(self) -> str:
         """The first ten problems in one line, each with its field, value, reason and expected value."""
-        shown = [str(problem) for problem in self.problems[:_SHOWN]]
-        if len(self.problems) > _SHOWN:
-            shown.append(f"and {len(self.problems) - _SHOWN} more")
-        return "; ".join(shown)
+        return summarize(self.problems, str)
 
     def to_dict(self) -> dict[str, Any]:
         """Return the whole object as a new dict, for example to run its finalizer.
@@ -160,6 +158,14 @@ class QuarantinedObject:
         return f"QuarantinedObject({self.resource} {excerpt(self.key)!r}, {len(self.problems)} problems{state})"
 
 
+def summarize(problems: Sequence[Problem], describe: Callable[[Problem], str]) -> str:
+    """Describe the first problems in one line, and count the others."""
+    shown = [*map(describe, problems[:_SHOWN])]
+    if len(problems) > _SHOWN:
+        shown.append(f"and {len(problems) - _SHOWN} more")
+    return "; ".join(shown)
+
+
 def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:
     """Return whether two states of a quarantined object have the same problems, deletion timestamp and finalizers.
 
@@ -170,11 +176,6 @@ def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:
         and old.metadata.deletion_timestamp == new.metadata.deletion_timestamp
         and tuple(old.metadata.finalizers) == tuple(new.metadata.finalizers)
     )
-
-
-def _without_value(problem: Problem) -> Problem:
-    expected = problem.expected if problem.expected_is_constant else ""
-    return evolve(problem, value="", reason=_HIDDEN, expected=expected)
 
 
 def _any_integer(digits: str) -> int | float:

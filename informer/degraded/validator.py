@@ -14,8 +14,8 @@ from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.problems import Path, Problem, is_known_bad
 from informer.degraded.identity import with_identity_of
-from informer.models import decode_errors
-from informer.models.reader import UnfitError
+from informer.models import decode_errors, secret_fields
+from informer.models.reader import Reader, UnfitError
 
 # The maximum number of problems that are kept for one object; the rest are only counted. A map can have 100,000 invalid
 # values.
@@ -71,6 +71,8 @@ class Validator:
                 self.refusals[f"{name} refuses them"] += 1
                 if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
                     decode = None
+        if problems:
+            problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
         if decode is not None:
             try:
@@ -83,6 +85,8 @@ class Validator:
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                 _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj)))
+                if secrets := secret_fields.of_decoder(error):
+                    problems = secrets.hide(problems, obj.raw)
             else:
                 if isinstance(value, Coroutine):
                     value.close()
@@ -91,6 +95,13 @@ class Validator:
                     self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         return value, _bounded(problems) if problems else problems
+
+    def _without_secrets_of_model(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
+        """Keep the checks from quoting a field that the model declares secret."""
+        reader = getattr(self.decode, "__self__", self.decode)  # `decode` is a reader, or its method `read`
+        if isinstance(reader, Reader) and reader.secret_fields:
+            return reader.secret_fields.hide(problems, obj.raw)
+        return problems
 
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:

@@ -7,13 +7,14 @@ Once per model, when the informer is created:
 2. `hints` turns the type hint of each attribute into a *shape*, an object that reads and validates one JSON value.
    The shapes are in `shapes`, `unions`, `class_shape` and `converters`. `leaves` declares the types that are parsed
    from strings, such as `Duration`. A pydantic class is a single shape, because pydantic reads everything inside it
-   (`pydantic/models.py`).
+   (`pydantic/models.py`). `declarations` refuses whatever a class declares that no shape would enforce.
 
 For each object, in `reader`:
 
 3. Try the generated `fast_path`, which decodes a valid object in one pass of msgspec.
 4. If that fails, let the shapes read the object value by value. They return the instance, or a `Problem` for every
    invalid field. On the way, `keys` learns how objects spell their keys, which keeps the fast path up to date.
+   `secret_fields` then removes the values that the model declares secret.
 
 For each write that contains an instance:
 

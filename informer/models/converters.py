@@ -35,11 +35,13 @@ class Converted(Shape):
         declared: The shape of the attribute's type. None if only the converter can create that type.
         converter: The user's function.
         has_bytes: The attribute's type contains `bytes`, which `declared` would decode from base64.
+        is_constrained: The attribute's type has a `msgspec.Meta`, which also applies to a value that the converter repairs.
     """
 
     declared: Shape | None
     converter: Callable[[Any], object]
     has_bytes: bool
+    is_constrained: bool
 
     @property
     def nullable(self) -> bool:  # noqa: D102
@@ -48,6 +50,10 @@ class Converted(Shape):
     @property
     def empty(self) -> bytes:  # noqa: D102
         return self.declared.empty if self.declared else b""
+
+    @property
+    def literals(self) -> tuple[object, ...]:  # noqa: D102
+        return self.declared.literals if self.declared else ()
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         # The JSON is decoded afresh for each use, and `value` is copied, because a converter may mutate its input.
@@ -75,7 +81,15 @@ class Converted(Shape):
     def _repairs(self, raw: bytes) -> bool:
         """Return whether the converter really converts a value that the attribute's type rejects, as `int` does "5"."""
         result = self._try(json.loads(raw))
-        return result is not _RAISED and _differs(json.loads(raw), result)
+        if result is _RAISED or not _differs(json.loads(raw), result):
+            return False
+        return not self.is_constrained or self._is_valid(result)
+
+    def _is_valid(self, result: object) -> bool:
+        assert self.declared is not None
+        problems: list[Problem] = []
+        self.declared.read(msgspec.json.encode(result, enc_hook=str), (), problems)
+        return not problems
 
     def _try(self, value: object) -> object:
         try:

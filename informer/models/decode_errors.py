@@ -19,6 +19,7 @@ import msgspec
 from attrs import evolve
 
 from informer.codec import fields, raw_json
+from informer.core.masking import mask_message
 from informer.core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt
 
 Decode: TypeAlias = Callable[[bytes], object]
@@ -83,9 +84,9 @@ def _paths_start_below_root(problems: Iterable[Problem], error: Exception, raw: 
 
 
 def describe(error: BaseException) -> str:
-    """Return the type and message of an exception."""
+    """Return the type and message of an exception, without what `mask_message` removes."""
     try:
-        message = str(error)
+        message = mask_message(str(error))
     except Exception:  # noqa: BLE001 - any __str__ may raise
         message = ""
     return f"{type(error).__name__}: {message}" if message else type(error).__name__
@@ -104,7 +105,7 @@ def describe_rejection(error: Exception) -> str:
     if isinstance(error, ValueError) and error.args:
         message = error.args[0]  # not `str(error)`, because attrs adds the attribute and the value as more arguments
         if isinstance(message, str):
-            return message or describe(error)
+            return mask_message(message) or describe(error)
     return describe_bug(error)
 
 
@@ -178,7 +179,7 @@ def _from_msgspec(error: Exception, raw: bytes, decode: Decode | None) -> list[P
         return []
     message = _MSGSPEC_MESSAGE.fullmatch(str(error))
     assert message is not None
-    reason = message["reason"]
+    reason = mask_message(message["reason"])  # it may come from `__post_init__`
     mismatch = _MSGSPEC_EXPECTED.fullmatch(reason)
     wanted, got = mismatch.group("wanted", "got") if mismatch else ("", None)
 
@@ -296,8 +297,21 @@ def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
+def rejected_argument(error: Exception) -> object:
+    """Return the name of the first argument that the constructor of a pydantic dataclass has rejected, or None."""
+    if not type(error).__module__.startswith("pydantic_core") or not hasattr(error, "errors"):
+        return None
+    return next(iter(error.errors()[0]["loc"]), None)
+
+
+def pydantic_message(details: Mapping[str, Any]) -> str:
+    """Return the message of one of pydantic's errors. If a validator has raised it, it may quote the validator's input."""
+    message = str(details["msg"])
+    return message if details.get("type") == "string_pattern_mismatch" else mask_message(message)
+
+
 def _pydantic_problem(details: Any, values: fields.Values) -> Problem:
-    reason = str(details["msg"])
+    reason = pydantic_message(details)
     kind = str(details.get("type"))
     location = details["loc"]
     *parents, last = location or [""]

@@ -9,14 +9,15 @@ told about, and such an object arrives at `KeyMatcher.match`, which does this:
 3. Record the chosen keys, and have the fast path regenerated if it should expect other keys (`_learn`).
 4. Warn if a key that is ignored looks like a typo for an attribute that no object has had (`_check_for_typos`).
 
-Once a key is ignored, the fast path skips it, so the checks of spelling cost nothing for later objects.
+Once a key is ignored, the fast path skips it, so the checks of spelling cost nothing for later objects. Another style of
+a key that the class names is never ignored, because it can make an object invalid (`missed_keys`).
 
 What has been learned affects only speed and hints. The instance that an object becomes never depends on it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from attrs import Factory, define
 from msgspec import Raw
@@ -24,7 +25,7 @@ from msgspec import Raw
 from informer.models.classes import Attribute
 from informer.models.fast_path import MAX_IGNORED_KEYS, RAW_NULL, can_be_struct_key
 from informer.models.shapes import Shape
-from informer.models.spelling import fold, is_typo, nearest_first, warn_of_missed_key, warn_of_typo
+from informer.models.spelling import fold, is_typo, nearest_first, warn_of_typo
 
 _MAX_SEEN_KEYS = 4
 
@@ -76,7 +77,7 @@ class KeyMatcher:
     fields: Sequence[Field]
     invalidate_fast_path: Callable[[], None]
     ignored_keys: set[str] = Factory(set)
-    _warned: set[tuple[object, Field]] = Factory(set)
+    _warned: set[Field] = Factory(set)
 
     def match(self, found: Mapping[str, Raw]) -> dict[Field, str]:
         """Return the key of each attribute in one object. An attribute that the object lacks gets its declared key."""
@@ -91,34 +92,47 @@ class KeyMatcher:
         self._check_for_typos(unread)
         return keys
 
+    def missed_keys(self, found: Mapping[str, Raw], keys: Mapping[Field, str]) -> Iterator[tuple[Field, str]]:
+        """Yield each optional attribute whose value an object has only under a key that the class does not read."""
+        unread = sorted(found.keys() - self.ignored_keys - {*keys.values()})
+        if not unread:
+            return
+        with_value = {fold(key): key for key in unread if found[key] != RAW_NULL}
+        for field, key in keys.items():
+            if field.must_be_present or found.get(key, RAW_NULL) != RAW_NULL:
+                continue
+            if fold(key) in with_value:
+                yield field, with_value[fold(key)]
+
+    def key_of(self, field: Field, found: Mapping[str, Raw]) -> str | None:
+        """Return the key under which an object has one attribute, or None. Unlike `match`, this learns nothing."""
+        declared_key = field.attribute.key
+        if field.attribute.key_is_derived and found.get(declared_key, RAW_NULL) == RAW_NULL:
+            undeclared = found.keys() - {other.attribute.key for other in self.fields}
+            if spellings := [key for key in undeclared if field.is_spelled(key)]:
+                return _choose(declared_key, spellings, found)
+        return declared_key if declared_key in found else None
+
     def _other_spellings(self, undeclared: Sequence[str]) -> tuple[dict[Field, list[str]], list[str]]:
-        """Return the undeclared keys that each attribute accepts, and the others, which are ignored from now on."""
+        """Return the undeclared keys that each attribute accepts, and those that are ignored from now on."""
         spellings: dict[Field, list[str]] = {}
         unread = []
         for key in undeclared:
-            similar = [field for field in self.fields if field.is_spelled(key)]
-            accepting = [field for field in similar if field.attribute.key_is_derived]
+            accepting = [field for field in self.fields if field.attribute.key_is_derived and field.is_spelled(key)]
             for field in accepting:
                 spellings.setdefault(field, []).append(key)
-            if accepting:
-                continue
-            if similar:
-                self._warn_once(warn_of_missed_key, similar[0], key)  # the class names another key for it
-            self._ignore(key)
-            unread.append(key)
+            if not accepting and all(fold(key) != fold(field.attribute.key) for field in self.fields):
+                self._ignore(key)
+                unread.append(key)
         return spellings, unread
 
     def _check_for_typos(self, unread: Sequence[str]) -> None:
         never_seen = [field for field in self.fields if not field.seen_keys]
         for key in unread:
             for field in never_seen:
-                if is_typo(field.attribute.key, key):
-                    self._warn_once(warn_of_typo, field, key)
-
-    def _warn_once(self, warn: Callable[[str, str, str, str], None], field: Field, key: str) -> None:
-        if (warn, field) not in self._warned:
-            self._warned.add((warn, field))
-            warn(self.class_name, field.argument, field.attribute.key, key)
+                if field not in self._warned and is_typo(field.attribute.key, key):
+                    self._warned.add(field)
+                    warn_of_typo(self.class_name, field.argument, field.attribute.key, key)
 
     def _ignore(self, key: str) -> None:
         if len(self.ignored_keys) >= MAX_IGNORED_KEYS:

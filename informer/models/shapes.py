@@ -13,7 +13,7 @@ This module has the base class, scalars and collections. Unions are in `unions`,
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Annotated, Any, Optional, TypeAlias
+from typing import Annotated, Any, Literal, Optional, TypeAlias, get_args, get_origin
 
 import msgspec
 from attrs import define, field
@@ -23,6 +23,7 @@ from informer.core.problems import Path, Problem
 from informer.models.expected import Expected
 from informer.models.fast_path import RAW_NULL, FastPath
 from informer.models.leaves import LeafType
+from informer.models.tags import Outline
 
 FastPaths: TypeAlias = dict["Shape", FastPath]
 """The fast paths of the classes visited so far. It ends the recursion for a class that contains itself."""
@@ -58,6 +59,15 @@ class Shape:
         """
         return b""
 
+    @property
+    def literals(self) -> tuple[object, ...]:
+        """The values that the type lists in a `Literal`."""
+        return ()
+
+    def outline(self) -> Outline:
+        """Return what tells this shape from the other branches of a union."""
+        return Outline()
+
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
         """Return the value of the JSON in `raw`, or append to `problems`, in which case the result is meaningless."""
         raise NotImplementedError
@@ -88,6 +98,10 @@ class Plain(Shape):
 
     hint: Any
     decode: Callable[[bytes], Any]
+
+    @property
+    def literals(self) -> tuple[object, ...]:  # noqa: D102
+        return get_args(self.hint) if get_origin(self.hint) is Literal else ()
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         return self._decode(self.decode, raw, path, problems)
@@ -122,6 +136,10 @@ class Nullable(Shape):
     @property
     def nullable(self) -> bool:  # noqa: D102
         return True
+
+    @property
+    def literals(self) -> tuple[object, ...]:  # noqa: D102
+        return self.inner.literals
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         return None if raw == NULL else self.inner.read(raw, path, problems)

@@ -3,7 +3,8 @@
 A model may declare only some fields, so an undeclared key is normally no mistake. Three cases are told apart:
 
 - The same name in another style (`fold`): `podIP`, `pod_ip` and `pod-ip`. An attribute that names no key reads all of
-  them. A class that names its keys reads only its own, and gets `warn_of_missed_key`.
+  them. A class that names its keys reads only its own, so an object that has only another style is invalid
+  (`missed_key`). Otherwise the attribute's default would be served in place of the stored value.
 - A typo (`is_typo`): the model has `refersh`, and the object has `refresh` instead. It gets `warn_of_typo`. The test is
   strict, because real schemas have many similar siblings, such as `podIP` and `podIPs`.
 - A required field is missing, and the object has a similar key (`missing_field`). The object is invalid in any case, so
@@ -130,12 +131,15 @@ def _is_similar(declared: str, found: str) -> bool:
     return _is_one_edit(declared, found) or _is_one_swap(declared, found)
 
 
-def warn_of_missed_key(class_name: str, attribute: str, key: str, found_key: str) -> None:
-    """Warn that a class which names its keys explicitly does not read a key that is only in another style."""
-    _log.warning(
-        "%s.%s reads the key %r, but an object has %r, whose value is lost. To fix it, name that key:"
-        " msgspec.field(name=%r), pydantic.Field(alias=%r), or metadata={'json': %r}",
-        *(class_name, attribute, key, found_key, found_key, found_key, found_key),
+def missed_key(class_name: str, attribute: str, key: str, path: Path) -> Problem:
+    """Return the problem for the field at `path`, whose value a class misses because it reads `key` instead."""
+    found_key = path[-1]
+    return Problem(
+        path,
+        "",
+        f"{class_name}.{attribute} reads the key {key!r}, but the object has {found_key!r}",
+        no_command=f"rename the field, or name its key in the model: msgspec.field(name={found_key!r}),"
+        f" pydantic.Field(alias={found_key!r}), or metadata={{'json': {found_key!r}}}",
     )
 
 
@@ -153,16 +157,4 @@ def warn_of_timedelta(attribute: str) -> None:
     _log.warning(
         "%s is a timedelta, which its library reads as ISO 8601 (PT10M). For Go's 10m, declare it as informer.Duration",
         attribute,
-    )
-
-
-@lru_cache(4096)  # Each informer, scan and wait describes its model again.
-def warn_once_of_ignored_type(cls: type, attribute: str) -> None:
-    """Warn that an attrs attribute has a `type=` that is not a plain class."""
-    _log.warning(
-        "%s.%s receives plain JSON, because a type= that is not a plain class is ignored. To keep these values, remove"
-        " type=. To enforce the type, move it into an annotation, keep the rest of the declaration, and test the"
-        " program: invalid objects are then quarantined, and values are converted. For example, bytes are decoded from"
-        " base64, and dicts become instances with only their declared fields",
-        *(cls.__name__, attribute),
     )

@@ -1,4 +1,4 @@
-"""The shapes of unions. A `Literal` field selects the class if there is one; otherwise the first valid branch wins."""
+"""The shapes of unions. `Literal` fields narrow down the classes (`tags`), and the first valid branch wins."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any, TypeAlias
 
-from attrs import define
+from attrs import define, field
+from msgspec import Raw
 
 from informer.core.problems import Path, Problem
+from informer.models import tags
+from informer.models.class_shape import ClassShape
 from informer.models.shapes import Shape, split_object
 from informer.models.spelling import missing_field
 
@@ -31,20 +34,28 @@ class TaggedUnion(Shape):
 
     key: str
     tag: Shape
-    classes: Mapping[object, Shape]
+    classes: Mapping[object, ClassShape]
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         fields = self._decode(split_object, raw, path, problems)
         if fields is None:
             return None
-        tag_path = (*path, self.key)
-        if self.key not in fields:
-            problems.append(missing_field(self.tag.expected, tag_path, fields, was_seen=False))
+        key = self.key if self.key in fields else self._other_spelling(fields)
+        if key is None:
+            problems.append(missing_field(self.tag.expected, (*path, self.key), fields, was_seen=False))
             return None
-        tag = self.tag.read(bytes(fields[self.key]), tag_path, problems)
+        tag = self.tag.read(bytes(fields[key]), (*path, key), problems)
         if tag not in self.classes:
             return None  # reading the tag has reported the problem
         return self.classes[tag].read(raw, path, problems)
+
+    def _other_spelling(self, found: Mapping[str, Raw]) -> str | None:
+        """Return the key under which one of the classes finds its tag in an object, or None."""
+        for shape in self.classes.values():
+            tag = next(one for one in shape.fields if one.attribute.key == self.key)
+            if key := shape.key_of(tag, found):
+                return key
+        return None
 
 
 @define(eq=False)
@@ -52,6 +63,12 @@ class UntaggedUnion(Shape):
     """A union whose branches are tried in order."""
 
     branches: Sequence[Shape]
+    # They are made on first use, because a class that contains this union has only some of its fields until then.
+    _outlines: list[tags.Outline] | None = field(default=None, init=False)
+
+    @property
+    def literals(self) -> tuple[object, ...]:  # noqa: D102
+        return tuple(value for branch in self.branches for value in branch.literals)
 
     @property
     def empty(self) -> bytes:  # noqa: D102
@@ -63,11 +80,22 @@ class UntaggedUnion(Shape):
         candidates = [branch for branch in self.branches if container_type in branch.expected.types]
         if not candidates:
             return self._read_with_any_branch(raw, path, problems)
+        if container_type == "object" and len(candidates) > 1:
+            candidates = self._eligible(candidates, raw)
         if len(candidates) == 1:
             return candidates[0].read(raw, path, problems)
         value, found = self._read_memoized(candidates, raw, path)
         problems += found
         return value
+
+    def _eligible(self, object_branches: list[Shape], raw: bytes) -> list[Shape]:
+        """Return the branches that the tags in an object do not rule out."""
+        if self._outlines is None:
+            self._outlines = [branch.outline() for branch in object_branches]
+        if not any(outline.tags for outline in self._outlines):
+            return object_branches
+        found = self._decode(split_object, raw, (), []) or {}  # if it is malformed, each branch reports that
+        return [object_branches[n] for n in tags.eligible(self._outlines, found)]
 
     def _read_with_any_branch(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
         """Try every branch. If none accepts the value, report one problem that lists what all of them expect."""

@@ -64,14 +64,13 @@ async def test_scan_reports_objects_that_the_model_rejects(server: FakeApiServer
     assert (report.checked, [entry.name for entry in report.bad]) == (2, ["bad"])
 
 
-async def test_misspelled_model_field_gets_a_note(cli: Cli) -> None:
+async def test_misspelled_model_field_makes_the_objects_invalid(cli: Cli) -> None:
     """When the class given to `scan --model` reads `node_drain_timeout` but the objects have `nodeDrainTimeout`, the
-    command should print a note about the mismatch and exit with 0.
+    command should name both keys and exit with 1.
     """
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:Snake")
-    assert found.code == 0
-    assert found.out.endswith("none is invalid (validated with the model my_pools:Snake)\n")
-    assert "note: Spec.node_drain_timeout reads the key 'node_drain_timeout', but an object has 'nodeD" in found.err
+    assert found.code == 1
+    assert "Spec.node_drain_timeout reads the key 'node_drain_timeout', but the object has 'nodeD" in found.out
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ VERSION = {"op": "test", "path": "/metadata/resourceVersion", "value": "7"}
         (Problem(("spec", "ports", 1), "null", "no", "int"), guarded("/spec/ports/1", None, ANY)),
         (Problem(("spec", "limits", "example.test/gpu"), '"two"', "no", "q"), guarded("/spec/limits/example.test~1gpu", "two", ANY)),
         (Problem(("spec", "a~b"), "false", "no"), guarded("/spec/a~0b", False, ANY)),
-        (Problem(("spec", "groups"), '{"name":"g0"}', "no", "array"), guarded("/spec/groups", {"name": "g0"}, ANY)),
+        (Problem(("spec", "groups"), '{"name":"g0"}', "no", "array"), [VERSION, {"op": "replace", "path": "/spec/groups", "value": ANY}]),
         (Problem(("spec", "x/y"), "9007199254740993", "no"), guarded("/spec/x~1y", 9007199254740993, ANY)),
         (Problem(("spec", "x/y"), "", "missing"), [{"op": "add", "path": "/spec/x~1y", "value": ANY}]),
         (Problem(("spec", "x", 1, "y"), "", "missing"), [VERSION, {"op": "add", "path": "/spec/x/1/y", "value": ANY}]),

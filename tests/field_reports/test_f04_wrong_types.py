@@ -88,7 +88,7 @@ async def test_fix_inside_a_list_is_a_json_patch(world: World) -> None:
 @pytest.mark.parametrize("index", [1, 2, 4, 5, 7, 8, 9])
 async def test_fix_command_is_valid_json_for_any_number(world: World, index: int) -> None:
     """When an object is invalid because of a number such as 1e400, the informer should suggest a `kubectl patch` whose
-    payload is valid JSON. It should also report the offending value as valid JSON.
+    payload is valid JSON. It should also report an offending scalar as valid JSON.
     """
     world.on_list(body())
     async with world.follow() as follower:
@@ -96,7 +96,7 @@ async def test_fix_command_is_valid_json_for_any_number(world: World, index: int
         payload = Command.read(command).payload  # refuses NaN and Infinity
         assert json.dumps(payload, allow_nan=False)
         problem = follower.entry(f"w{index}").problems[0]
-        json.loads(problem.value)
+        assert problem.value == "{...}" if index == 2 else isinstance(json.loads(problem.value), int | float | str)
 
 
 async def test_no_kubectl_patch_is_suggested_for_an_object_containing_nan(world: World) -> None:

@@ -43,7 +43,7 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
     ("spec", "path", "value", "expected"),
     [
         ('{"groups":[{"name":"g0","tenant":"7"},{"name":"g1","tenant":0}]}', "spec.groups[1].tenant", "0", "str"),
-        ('{"groups":{"name":"g0"}}', "spec.groups", '{"name":"g0"}', "array"),
+        ('{"groups":{"name":"g0"}}', "spec.groups", "{...}", "array"),
         ('{"ports":[80,null]}', "spec.ports[1]", "null", "int"),
         ('{"count":3.5}', "spec.count", "3.5", "int"),
         ('{"count":false}', "spec.count", "false", "int"),

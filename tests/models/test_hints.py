@@ -327,22 +327,6 @@ def test_ambiguous_union_is_decoded_as_the_first_matching_class():
 
 
 @each_library
-@pytest.mark.parametrize(
-    "field",
-    [{"type": (str, REQUIRED)}, {"type": (Literal["mine", "other"], REQUIRED)}, {"kind": (Literal["other"], "other")}],
-    ids=["any string", "shared value", "another key"],
-)
-def test_invalid_class_of_a_union_is_read_as_the_next_if_no_tag_selects_it(library, field):
-    """When the second class of a union has no distinct Literal under the first one's key, an object that is invalid for
-    the first class should be read as the second.
-    """
-    mine = make(library, "Mine", type=(Literal["mine"], REQUIRED), size=(int, REQUIRED))
-    other = make(library, "Other", **field)
-    assert type(read(holder(mine | other), {"it": {"type": "mine", "size": 1}}).it) is mine
-    assert type(read(holder(mine | other), {"it": {"type": "mine", "size": "big"}}).it) is other
-
-
-@each_library
 def test_tag_does_not_select_the_class_beside_a_pydantic_model(library):
     """When an object lacks the tag of a union, it should be invalid. If one of the classes is a pydantic model, the
     first class that accepts the object should be used instead.
@@ -353,12 +337,6 @@ def test_tag_does_not_select_the_class_beside_a_pydantic_model(library):
         assert read(union, {"it": {}}).it == mine()
     else:
         assert named(union, {"it": {}}) == [("it.type", "")]
-
-
-def test_tag_does_not_select_the_class_beside_a_dict():
-    """When a union of classes with distinct tags also has a dict, an invalid object should be read as the dict."""
-    cat, dog = pet(Literal["cat"], lives=(int, REQUIRED)), pet(Literal["dog"])
-    assert read(holder(cat | dog | dict[str, Any]), {"it": {"type": "cat"}}).it == {"type": "cat"}
 
 
 def test_union_with_one_class_needs_no_discriminator_in_the_json():

@@ -7,7 +7,6 @@ import re
 from datetime import timedelta
 from typing import NamedTuple, Self
 
-import attrs
 import pytest
 
 from informer import Duration, Quantity
@@ -146,21 +145,6 @@ async def test_patch_can_rename_a_key_to_its_canonical_form(server):
     assert stored["spec"]["windows"] == {"10m0s": 2}
 
 
-def test_converter_without_hints_gets_the_json():
-    """When an attrs field holds durations as dict keys or quantities in a fixed-length tuple, and its converter has no
-    type hints, the converter should receive the unparsed strings, such as "10m".
-    """
-
-    @attrs.define
-    class Spec:
-        windows: dict[Duration, int] = attrs.field(converter=lambda value: value or {})
-        bounds: tuple[Quantity, Quantity] = attrs.field(converter=lambda pair: tuple(map(str, pair)))
-
-    for windows in ({"10m": 1}, {"1d": 1}):
-        spec = read(Spec, {"windows": windows, "bounds": ["1024Mi", "2Gi"]})
-        assert (spec.windows, spec.bounds) == (windows, ("1024Mi", "2Gi"))
-
-
 class Window(NamedTuple):
     length: Duration | None
     limits: dict[Quantity, int]
@@ -183,18 +167,6 @@ def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
         timedelta(minutes=1): 1
     }
     assert "declare it as informer.Duration" in caplog.text
-
-
-@pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
-def test_pydantic_dataclass_with_nested_duration_is_decoded_by_pydantic(hint, value):
-    """When a pydantic dataclass uses this library's `Duration` type in a tuple or as a dict key, the library should let
-    pydantic decode the whole dataclass instead of using its own decoder.
-    """
-    pydantic = pytest.importorskip("pydantic")
-    inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))
-    model = make("attrs", inner=(inner, REQUIRED), it=(hint, REQUIRED))
-    found = read(model, {"inner": {"it": value, "wait": "PT60S"}, "it": value})
-    assert (found.inner.wait, found.inner.it) == (timedelta(minutes=1), found.it)
 
 
 @pytest.mark.parametrize("leaf", [Duration, Quantity])

@@ -1,4 +1,6 @@
-"""The warning about a model's fields that `metadata_only=True` leaves at their defaults."""
+"""With `metadata_only=True`, a model must not pass off a default as the stored value."""
+
+from typing import Any
 
 import pytest
 from kubernetes_asyncio.client import V1Pod
@@ -27,18 +29,23 @@ async def cached(api, model, *, metadata_only=True):
 
 
 @each_library
-async def test_optional_field_causes_one_warning(api, library, caplog):
-    """When metadata-only informers and scans use a model with an optional `spec`, it should warn once for each model."""
-    for _ in range(2):
-        caplog.clear()
-        model = make(library, metadata=METADATA, spec=(dict | None, None), status=(dict | None, None))
-        assert (await cached(api, model, metadata_only=False)).spec
-        assert caplog.messages == []
-        assert (await cached(api, model)).spec is None
-        (message,) = caplog.messages
-        assert message.startswith("Thing declares spec, status, but with metadata_only=True every object gets the")
+@pytest.mark.parametrize("default", [False, 0, "", ()])
+async def test_default_outside_the_metadata_is_refused(api, library, default):
+    """When a field outside `metadata` has a default other than None, metadata-only informers and scans should raise."""
+    model = make(library, metadata=METADATA, spec=(Any, default))
+    assert (await cached(api, model, metadata_only=False)).spec
+    with pytest.raises(ValueError, match=r"^Thing\.spec has a default, which with metadata_only=True"):
+        await cached(api, model)
+    with pytest.raises(ValueError, match=r"^Thing\.spec has a default"):
         await scan(ApiListerWatcher(api, PODS, metadata_only=True), model=model)
-        assert caplog.messages == [message]
+
+
+@each_library
+async def test_field_that_defaults_to_none_is_none(api, library, caplog):
+    """When a field outside `metadata` defaults to None, a metadata-only informer should serve None."""
+    model = make(library, metadata=METADATA, spec=(dict | None, None), status=(dict | None, None))
+    found = await cached(api, model)
+    assert (found.spec, found.status, caplog.messages) == (None, None, [])
 
 
 @each_library
@@ -49,15 +56,15 @@ async def test_error_does_not_advise_an_optional_field(api, library):
 
 
 @each_library
-async def test_available_fields_and_client_classes_are_silent(api, library, caplog):
-    """When a model declares only what a metadata-only object has, or is a client's class, it should not warn."""
+async def test_available_fields_and_client_classes_are_accepted(api, library, caplog):
+    """When a model declares only what a metadata-only object has, or is a client's class, it should be accepted."""
     model = make(library, metadata=METADATA, api_version=(str, ""), kind=(str, ""))
     assert ((await cached(api, model)).api_version, (await cached(api, V1Pod)).spec) == ("v1", None)
     assert caplog.messages == []
 
 
-async def test_pydantic_aliases_of_metadata_are_silent(api, caplog):
-    """When a pydantic attribute has several keys, or a path into the metadata, it should not warn."""
+async def test_pydantic_aliases_of_metadata_are_accepted(api, caplog):
+    """When a pydantic attribute has several keys, or a path into the metadata, it should be accepted."""
     pydantic = pytest.importorskip("pydantic")
 
     class Pod(pydantic.BaseModel, populate_by_name=True):

@@ -198,10 +198,10 @@ def test_field_with_a_recursive_type_alias_is_decoded():
     ("hint", "value", "expected"),
     [
         (Pet, {"type": "cat", "lives": "a"}, [("it.lives", '"a"')]),
-        (Pet, {"type": "cow"}, [("it", '{"type": "cow"}')]),
+        (Pet, {"type": "cow"}, [("it", "{...}")]),
         (int | Cat, {"type": "cat", "lives": "a"}, [("it.lives", '"a"')]),
         (int | Cat, {"lives": "a"}, [("it.type", ""), ("it.lives", '"a"')]),
-        (tuple[int, int], [1], [("it", "[1]")]),
+        (tuple[int, int], [1], [("it", "[...]")]),
         (Annotated[Cat, pydantic.BeforeValidator(lambda name: {"type": name})], "cow", [("it", '"cow"')]),
     ],
 )
@@ -213,9 +213,9 @@ def test_error_path_exists_in_the_object(hint, value, expected):
 
 
 @pytest.mark.parametrize("error", [ValueError("no"), KeyError("bug")])
-def test_model_validator_error_quotes_only_nested_objects(error):
-    """When a nested pydantic model's validator raises, decoding should fail with an error that quotes the rejected
-    JSON. For a top-level model, the error should not quote the whole Kubernetes object.
+def test_model_validator_error_names_the_object_without_quoting_it(error):
+    """When a nested pydantic model's validator raises, decoding should fail with an error that names the rejected
+    object, without its contents. For a top-level model, the error should have no value.
     """
 
     class Spec(pydantic.BaseModel):
@@ -224,7 +224,7 @@ def test_model_validator_error_quotes_only_nested_objects(error):
             raise error
 
     assert named(Spec, {"a": 1}) == [("", "")]
-    assert named(make("attrs", it=(Spec, REQUIRED)), {"it": {"a": 1}}) == [("it", '{"a": 1}')]
+    assert named(make("attrs", it=(Spec, REQUIRED)), {"it": {"a": 1}}) == [("it", "{...}")]
 
 
 def test_model_validate_json_override_is_used():
@@ -294,8 +294,11 @@ def test_dataclass_is_decoded_by_pydantic_depending_on_its_fields(fields, by_pyd
     """When a pydantic dataclass has an alias, this library should let pydantic decode it. The same goes for a
     validator, unless the class needs this library's rules for a snake_case name or a timedelta.
     """
-    found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
-    assert found.name == ("" if by_pydantic else "found")
+    model = dataclass(name=(str, ""), **fields)
+    if by_pydantic:
+        assert named(model, {"NAME": "found"}) == [("NAME", "")]
+    else:
+        assert read(model, {"NAME": "found"}).name == "found"
 
 
 def test_before_validator_of_a_dataclass_gets_the_json():

@@ -128,7 +128,7 @@ def test_exactly_matching_object_prevents_later_typo_warnings(library, caplog):
 @pytest.mark.parametrize("mode", ["before", "wrap"])
 def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
     """When a pydantic model's validator renames the JSON field `referer` to match the attribute `referrer`, the decoder
-    should not warn that the two similar names may be a typo.
+    should not warn that the two similar names may be a typo. A key in another style that it does not rename is invalid.
     """
     pydantic = pytest.importorskip("pydantic")
 
@@ -144,8 +144,7 @@ def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
 
     assert read(Spec, {"monitor-delay": 5, "referer": "a"}).referrer == "a"
     assert warnings(caplog) == []
-    read(Spec, {"Referrer": "a"})
-    assert len(warnings(caplog)) == 1
+    assert [problem.path for problem in problems(Spec, {"Referrer": "a"})] == [("Referrer",)]
 
 
 # ---------------------------------------------------------------------- a required attribute with a typo
@@ -331,16 +330,6 @@ async def test_key_claimed_by_another_attribute_is_not_matched(server):
         "monitor-delay": 5,
         "monitorDelay": 6,
     }
-
-
-@pytest.mark.parametrize("library", ["msgspec", "pydantic", "TypedDict"])
-def test_unmatched_hyphenated_field_is_ignored_with_one_warning(library, caplog):
-    """When a msgspec, pydantic or TypedDict class declares `monitor_delay` but objects have `monitor-delay`, decoding
-    should ignore the field and warn once that the class must declare the hyphenated name.
-    """
-    read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
-    (text,) = warnings(caplog)
-    assert "but an object has 'monitor-delay', whose value is lost. To fix it, name that key" in text
 
 
 def test_typo_in_a_later_pydantic_attribute_warns(caplog):

@@ -13,16 +13,17 @@ from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
-from attrs import define
+from attrs import define, evolve
 
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
 from informer.controller.failures import is_namespace_terminating
 from informer.core import fix_commands
 from informer.core.errors import ApiError, is_gone
+from informer.core.masking import MASK
 from informer.core.objects import KubeObject
-from informer.core.problems import excerpt
-from informer.core.quarantined import QuarantinedObject
+from informer.core.problems import KnownBadProblem, Problem, concealed, excerpt
+from informer.core.quarantined import QuarantinedObject, summarize
 from informer.core.resource import Resource
 from informer.listerwatcher import timeouts
 
@@ -245,7 +246,7 @@ def _already_exists(error: ApiError) -> bool:
 
 
 async def report_unreadable(events: EventRecorder, quarantined: Callable[[], Iterable[QuarantinedObject]]) -> None:
-    """Keep a Warning Event on each quarantined object, so that `kubectl describe` shows the same problem as the log."""
+    """Keep a Warning Event on each quarantined object, so that `kubectl describe` names the invalid fields."""
     reported: dict[tuple[Resource, str, str], tuple[str, float]] = {}
     clock = asyncio.get_running_loop().time
     while True:
@@ -262,8 +263,27 @@ async def report_unreadable(events: EventRecorder, quarantined: Callable[[], Ite
 
 
 def _unreadable(entry: QuarantinedObject) -> str:
-    """Return the message for a quarantined object. The advice is left out if it would be truncated."""
-    text = f"cannot be read and is withheld: {entry.summary}"
+    """Return the message for a quarantined object. The advice is left out if it would be truncated.
+
+    It has no value, because the role `view` can read Events, even those of a custom resource that it cannot read.
+    """
+    entry = evolve(entry, problems=tuple(map(_without_value, entry.problems)))
+    text = f"cannot be read and is withheld: {summarize(entry.problems, _name_field)}"
     advice = fix_commands.advice(entry).sentence(" ; ")
     whole = f"{text}. {advice}" if advice else text
     return whole if len(whole.encode()) <= _MESSAGE else text
+
+
+def _without_value(problem: Problem) -> Problem:
+    if isinstance(problem, KnownBadProblem):
+        return problem  # its reason comes from the program
+    # A fix command must still know whether the field exists, and whether it is an object.
+    is_scalar = problem.value and not problem.value.startswith(("{", "["))
+    return concealed(problem, MASK if is_scalar else problem.value, "")
+
+
+def _name_field(problem: Problem) -> str:
+    if not problem.path:
+        return problem.reason if isinstance(problem, KnownBadProblem) else "the operator's log has the reason"
+    text = f"{excerpt(problem.path_text)} is {'invalid' if problem.value else 'missing or invalid'}"
+    return f"{text} (expected: {problem.expected})" if problem.expected else text

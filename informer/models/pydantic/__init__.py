@@ -1,7 +1,7 @@
 """Read and write pydantic classes by the rules of Go's decoder, without importing pydantic unless the program uses it.
 
-`schemas` inspects a class, and `nodes` summarizes it as a tree of JSON positions. `models` reads an object: `precheck`
-recognizes the objects that pydantic can be given unchanged, `input` normalizes the others, `spelling` warns about their
-keys, and `errors` locates what pydantic rejects. `json` converts an instance for a write, and `types` tells pydantic
-about this library's own types.
+`schemas` and `declarations` inspect a class, and `nodes` summarizes it as a tree of JSON positions. `models` reads an
+object: `precheck` recognizes the objects that pydantic can be given unchanged, `input` normalizes the others, `spelling`
+and `times` check their keys and times, and `errors` locates what pydantic rejects. `json` converts an instance for a
+write, and `types` tells pydantic about this library's own types.
 """

@@ -4,6 +4,8 @@
 - Unknown fields are ignored, so they are removed for a class that forbids them.
 - Values are not coerced. That cannot be arranged by editing the JSON, so values that pydantic might coerce are only
   collected here, and `models` checks them with pydantic's strict mode.
+
+The same walk finds what pydantic would read wrongly without an error: an invalid time, and a key in another style.
 """
 
 from __future__ import annotations
@@ -11,21 +13,36 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
+from typing import NamedTuple
 
 import msgspec
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer.core.problems import Path
+from informer.core.problems import Path, Problem
 from informer.models.fast_path import RAW_NULL
 from informer.models.pydantic.nodes import Node
 from informer.models.pydantic.precheck import Precheck
 from informer.models.shapes import MAX_PROBLEMS, split_object
+from informer.models.spelling import missed_key
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS
 """How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""
 
 _split_array = msgspec.json.Decoder(list[Raw]).decode
+
+
+class MissedKey(NamedTuple):
+    """A field whose key differs only in style from `declared_key`, which the object lacks."""
+
+    node: Node
+    path: Path
+    declared_key: str
+
+    def problem(self, prefix: Path) -> Problem:
+        """Return the problem, given the path of the pydantic class in the object."""
+        class_name, attribute = self.node.spelling.attributes[self.declared_key]
+        return missed_key(class_name, attribute, self.declared_key, (*prefix, *self.path))
 
 
 @define(eq=False)
@@ -36,11 +53,15 @@ class Normalizer:
         precheck: Is told about the undeclared keys that were found.
         rejected_keys: The undeclared keys that pydantic has rejected in an earlier attempt. They are removed.
         suspects: The values found so far that pydantic might coerce, by path.
+        invalid_times: The strings found so far that are not valid times.
+        missed_keys: The fields found so far whose value pydantic would not read.
     """
 
     precheck: Precheck
     rejected_keys: AbstractSet[object] = frozenset()
     suspects: dict[Path, object] = Factory(dict)
+    invalid_times: list[Problem] = Factory(list)
+    missed_keys: list[MissedKey] = Factory(list)
 
     def normalize(self, node: Node, raw: Raw, path: Path) -> Raw:
         """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
@@ -53,8 +74,16 @@ class Normalizer:
             fields = split_object(raw)
             new_fields = self._normalize_fields(node, fields, path)
             return raw if new_fields == fields else Raw(msgspec.json.encode(new_fields))
+        if first_byte == b'"':
+            self._note_if_invalid_time(node, raw, path)
         self._note_if_suspect(node, raw, path)
         return raw
+
+    def _note_if_invalid_time(self, node: Node, raw: Raw, path: Path) -> None:
+        if node.time_rule is None or len(self.invalid_times) >= MAX_PROBLEMS:
+            return
+        if reason := node.time_rule.rejects(json.loads(bytes(raw))):
+            self.invalid_times.append(node.expected.problem(bytes(raw), path, reason))
 
     def _note_if_suspect(self, node: Node, raw: Raw, path: Path) -> None:
         if not node.uncoerced_types or len(self.suspects) >= MAX_SUSPECTS:
@@ -69,7 +98,7 @@ class Normalizer:
         for key, raw in found.items():
             value_node = node.fields.get(key, node.item)
             if value_node is None:
-                self._note_undeclared(node, key)
+                self._note_undeclared(node, key, found, path)
                 if not (node.forbids_unknown and key in self.rejected_keys):
                     kept[key] = raw
             elif raw != RAW_NULL:
@@ -78,11 +107,15 @@ class Normalizer:
                 kept[key] = replacement
         return kept
 
-    def _note_undeclared(self, node: Node, key: str) -> None:
+    def _note_undeclared(self, node: Node, key: str, found: Mapping[str, Raw], path: Path) -> None:
         if self.precheck.ignores(node, key):
             return  # an earlier object had it too, so its spelling has been checked
-        node.spelling.check(key)
-        self.precheck.ignore(node, key)
+        declared_key = node.spelling.key_in_other_style(key)
+        if declared_key is None:
+            node.spelling.check_for_typo(key)
+            self.precheck.ignore(node, key)
+        elif found[key] != RAW_NULL and not node.spelling.has_value(declared_key, found):
+            self.missed_keys.append(MissedKey(node, (*path, key), declared_key))
 
 
 def _has_rules_for_keys(node: Node) -> bool:

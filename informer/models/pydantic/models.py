@@ -7,6 +7,7 @@
 3. If the class rejects unknown fields, remove those and validate again.
 4. If a value may have been coerced, such as "5" to an int, ask strict mode about it (`_with_coercion_errors`).
 5. Convert pydantic's errors into problems (`locate`).
+6. Add the invalid times, and the fields that pydantic has missed because of the style of their key (`_is_read`).
 
 Strict mode cannot simply be used throughout, because it would override the conversions that the class asks for.
 """
@@ -16,24 +17,27 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Self, get_origin
 
-from attrs import define
+from attrs import define, evolve
 from msgspec import Raw
 
+from informer.codec import fields as json_fields
 from informer.core.problems import Path, Problem
 from informer.models import decode_errors
 from informer.models.classes import camel
 from informer.models.expected import object_problem
 from informer.models.pydantic import schemas as pydantic_schemas
+from informer.models.pydantic.declarations import refuse_unenforced
 from informer.models.pydantic.errors import ErrorDetails, PendingError, locate
-from informer.models.pydantic.input import MAX_SUSPECTS, Normalizer
+from informer.models.pydantic.input import MAX_SUSPECTS, MissedKey, Normalizer
 from informer.models.pydantic.nodes import Node, NodeTree
 from informer.models.pydantic.precheck import Precheck
 from informer.models.pydantic.schemas import PydanticField
 from informer.models.shapes import MAX_PROBLEMS, Shape
-from informer.models.spelling import warn_of_timedelta
+from informer.models.spelling import fold, warn_of_timedelta
+from informer.models.tags import Outline, Tag
 
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
@@ -57,7 +61,7 @@ class PydanticShape(Shape):
         """Return the shape of a class, which may have type arguments.
 
         Raises:
-            TypeError: One of the class's hints cannot be resolved.
+            TypeError: One of the class's hints cannot be resolved, or declares something that pydantic ignores.
         """
         model = get_origin(hint) or hint
         try:
@@ -67,6 +71,7 @@ class PydanticShape(Shape):
         except Exception as error:  # noqa: BLE001 - pydantic's exception classes cannot be imported here
             reason = str(error).splitlines()[0]
             raise TypeError(f"the type of {_unresolved_attribute(model)} cannot be resolved: {reason}") from None
+        refuse_unenforced(hint)
         for attribute in dict.fromkeys(_timedelta_attributes(nodes)):
             warn_of_timedelta(attribute)
         validate_json = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
@@ -76,22 +81,41 @@ class PydanticShape(Shape):
     def empty(self) -> bytes:  # noqa: D102
         return self.root.empty  # a RootModel may be a list or a map
 
+    def outline(self) -> Outline:  # noqa: D102
+        fields = pydantic_schemas.classes_in(self.hint).get(get_origin(self.hint) or self.hint, ())
+        keys: set[str] = set()
+        required_keys = set()
+        tags = []
+        for field in fields:
+            first_step, *further_steps = field.read_at[0]
+            key = fold(str(first_step))
+            node = self.root.fields[str(first_step)]
+            keys.update(fold(str(path[0])) for path in field.read_at)
+            if field.required and not node.nullable:
+                required_keys.add(key)
+            if node.literals and not further_steps:
+                tags.append(Tag(key, node.literals, partial(_find, field)))
+        return Outline(frozenset(keys), frozenset(required_keys), tags)
+
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         try:
             if self._precheck.passes(raw):
                 with suppress(ValueError):  # the slow path may still accept the object, or will explain why not
                     return self._validate_json(raw)
-            value, errors = self._read_slowly(raw)
+            value, errors, overlooked = self._read_slowly(raw, path)
         except (MemoryError, RecursionError):
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
             problems.append(object_problem(raw, path, decode_errors.describe_bug(error)))
             return None
         pending = [PendingError(error["loc"], error) for error in errors[:MAX_PROBLEMS]]
-        problems += dict.fromkeys(locate(self.root, pending, raw, path))
+        located = dict.fromkeys(locate(self.root, pending, raw, path))
+        reported = {problem.path for problem in located}
+        problems += [*located, *(problem for problem in overlooked if problem.path not in reported)]
         return value
 
-    def _read_slowly(self, raw: bytes) -> tuple[Any, list[ErrorDetails]]:
+    def _read_slowly(self, raw: bytes, path: Path) -> tuple[Any, list[ErrorDetails], list[Problem]]:
+        """Return the instance, pydantic's errors, and the problems that pydantic does not notice."""
         normalizer = Normalizer(self._precheck)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
         value, errors = self._validate(normalized)
@@ -105,7 +129,25 @@ class PydanticShape(Shape):
 
         if normalizer.suspects:
             errors = self._with_coercion_errors(errors, normalized, normalizer.suspects)
-        return value, errors
+
+        overlooked = [evolve(problem, path=(*path, *problem.path)) for problem in normalizer.invalid_times]
+        if not errors:  # otherwise a required field would be reported twice, and `_is_read` has nothing to compare
+            missed = normalizer.missed_keys[:MAX_PROBLEMS]
+            overlooked += [one.problem(path) for one in missed if not self._is_read(one, normalized, value)]
+        return value, errors, overlooked
+
+    def _is_read(self, missed: MissedKey, normalized: bytes, instance: object) -> bool:
+        """Return whether a validator of the class reads a field, by trying whether another value makes a difference."""
+        key = str(missed.path[-1])
+        if self._precheck.ignores(missed.node, key):
+            return True
+        if not missed.node.spelling.may_be_renamed or json_fields.value_at(normalized, missed.path) is None:
+            return False
+        with suppress(Exception):  # whatever a validator raises shows that it has looked at the value
+            if self._validate_json(json_fields.replaced(normalized, missed.path, b"[[[]]]")) == instance:
+                return False
+        self._precheck.ignore(missed.node, key)  # later objects with this key take the fast path
+        return True
 
     def _with_coercion_errors(
         self, errors: list[ErrorDetails], normalized: bytes, suspects: Mapping[Path, object]
@@ -124,6 +166,11 @@ class PydanticShape(Shape):
             return self._validate_json(raw, strict=strict), []
         except ValueError as error:
             return None, error.errors()  # type: ignore[attr-defined]  # pydantic wraps each ValueError in its own
+
+
+def _find(field: PydanticField, found: Mapping[str, Raw]) -> bytes | None:
+    """Return the JSON of an attribute in an object, under the first of its aliases that the object has."""
+    return next((bytes(found[key]) for key, *steps in field.read_at if not steps and key in found), None)  # type: ignore[index]
 
 
 def _is_about(error: ErrorDetails, suspects: Mapping[Path, object]) -> bool:

@@ -19,6 +19,7 @@ from uuid import UUID
 from attrs import Factory, define
 
 from informer.models.expected import LIST, OBJECT, Expected, any_of, of_hint
+from informer.models.pydantic import declarations, times
 from informer.models.pydantic import schemas as pydantic_schemas
 from informer.models.pydantic.schemas import PydanticField, Schema
 from informer.models.pydantic.spelling import SpellingCheck
@@ -70,12 +71,15 @@ class Node:
         is_timedelta: pydantic parses the value as an ISO 8601 duration.
         forbids_unknown: The class has `extra="forbid"`.
         uncoerced_types: The JSON types that pydantic accepts without coercion. Empty if no value needs to be checked.
+        time_rule: Which strings are valid times, if the value is a `date` or a `datetime`.
+        literals: The values that the type lists in a `Literal`.
         empty: The JSON that replaces null in a required list or map; see `Shape.empty`.
         fields: The node of each key of a class.
         item: The node of the items of a list, or of the values of a map.
         drop_if_null: The keys that must be removed when they are null, so that pydantic applies their default.
         null_if_absent: The keys that have no default but accept None. They are added as null when they are absent.
-        spelling: Warns about undeclared keys that resemble a declared one.
+        secret_keys: The keys whose values are never quoted.
+        spelling: Finds undeclared keys that resemble a declared one.
     """
 
     expected: Expected
@@ -86,11 +90,14 @@ class Node:
     is_timedelta: bool = False
     forbids_unknown: bool = False
     uncoerced_types: tuple[type, ...] = ()
+    time_rule: times.TimeRule | None = None
+    literals: tuple[object, ...] = ()
     empty: bytes = b""
     fields: dict[str, Node] = Factory(dict)
     item: Node | None = None
     drop_if_null: set[str] = Factory(set)
     null_if_absent: set[str] = Factory(set)
+    secret_keys: set[str] = Factory(set)
     spelling: SpellingCheck = Factory(SpellingCheck)
 
     def with_item(self) -> list[Node]:
@@ -129,7 +136,9 @@ class NodeTree:
         kinds = {schema["type"] for schema in schemas}
 
         node.expected = any_of(map(_expected, schemas))
+        node.literals = tuple(value for schema in schemas for value in schema.get("expected", ()))
         if not node.allows_coercion:
+            node.time_rule = times.rule_for(schemas)
             node.is_timedelta = "timedelta" in kinds
             node.uncoerced_types = _uncoerced_types(schemas)
         if kinds & _ARRAYS:
@@ -187,6 +196,8 @@ class NodeTree:
                 node.spelling.may_be_renamed = True
             class_name = getattr(schema.get("cls"), "__name__", "TypedDict")
             for field in pydantic_schemas.fields(schema, config):
+                if config.get("hide_input_in_errors") or declarations.is_secret(schema.get("cls", dict), field.name):
+                    node.secret_keys.update(str(path[0]) for path in field.read_at)
                 for path in field.read_at:
                     key = str(path[0])
                     node.spelling.declare(key, class_name, field.name)

@@ -81,6 +81,9 @@ class Precheck:
             if node.item.nullable:
                 item = Union[item, None]  # noqa: UP007 - built at run time
             return list[item] | dict[str, item]  # type: ignore[valid-type]
+        if node.time_rule:
+            others = [json_type for json_type in node.uncoerced_types if json_type is not str]
+            return Union[node.time_rule.decoded_as, *others]
         return Union[node.uncoerced_types or _ANY_BUT_NULL]  # noqa: UP007 - built at run time
 
     def _struct(self, node: Node, visited: dict[Node, Any]) -> Any:

@@ -38,6 +38,11 @@ class PydanticField(NamedTuple):
     alias: str | None
     required: bool
 
+    @property
+    def has_default_value(self) -> bool:
+        """Whether the attribute has a default other than None."""
+        return self.schema["type"] == "default" and self.schema.get("default", ...) is not None
+
 
 def is_model(cls: object) -> bool:
     """Return whether `cls` is a `BaseModel` of pydantic 2."""

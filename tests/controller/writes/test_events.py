@@ -149,7 +149,9 @@ async def test_invalid_object_event_states_only_the_problem_if_no_fix_is_known(s
     entry = await quarantined(
         server, lambda manager, _: manager.factory.informer(WEBSITES, namespace="shop", model=model)
     )
-    assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
+    (event,) = server.objects(EVENTS)
+    assert entry.fix_commands() == ()
+    assert event["message"] == "cannot be read and is withheld: spec.domian is missing or invalid (expected: a string)"
 
 
 async def test_invalid_object_event_omits_a_fix_command_that_is_too_long(server):
@@ -159,7 +161,9 @@ async def test_invalid_object_event_omits_a_fix_command_that_is_too_long(server)
     spec = {f"wait{n}": "x" for n in range(7)}
     server.create(WEBSITES, website("b" * 250, **spec))
     entry = await quarantined(server, checks=[checks.duration(f"spec.{field}") for field in spec])
-    assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
+    fields = "; ".join(f"spec.{field} is invalid (expected: a duration such as 10m)" for field in spec)
+    assert entry.fix_commands()
+    assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {fields}"
 
 
 @pytest.mark.parametrize("warning", [False, True])

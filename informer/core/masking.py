@@ -1,0 +1,59 @@
+"""Remove what may be a password from the values and messages that describe an invalid object.
+
+Any resource can hold one, and a valid password often stands right beside the fault.
+"""
+
+from __future__ import annotations
+
+import re
+
+MASK = "***"
+
+# The user and password of a URL, or of a JSON string such as "user:password@host". The URL may be invalid just because
+# its password has a slash, a space or an `@`, so the password extends to the last `@`.
+_PAIR = r"[^\s/@:]*+:(?!//).*"
+_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR})(?=@)', re.DOTALL)
+_IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
+# A query parameter such as `password` or `access_token`. Go writes the `&` in JSON as an escape.
+_SECRET_PARAMETER = re.compile(
+    r"((?:[?&;]|\\u0026)[\w.-]{0,30}?(?:pass|passwd|password|pwd|token|secret|key|sig|signature)=)[^&\s\"']+",
+    re.IGNORECASE,
+)
+# Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.
+_CONTAINER = re.compile(
+    r"""\{b?['"][^'"]*+['"]:|(?<![\w\]])(?<!must be in )(?<!one of )\[(?:b?['"]|[{\[])|(?<=\w)\(\w+=(?=.*['"])"""
+)
+# pydantic's errors quote their input with its middle cut out, so that neither a URL nor a dict can be recognized in it.
+_PYDANTIC_INPUT = re.compile(r"(?<=input_value=).*(?=, input_type=)")
+_CLOSING = {"{": "}", "[": "]", "(": ")"}
+_MESSAGE_CHARACTERS = 2000  # more than a problem shows
+
+
+def mask_credentials(text: str) -> str:
+    """Replace the credentials of any URL in a string with `MASK`."""
+    last_at = text.rfind("@")
+    if last_at >= 0 and not _IMAGE_DIGEST.match(text, last_at):
+        # If the search ends at an `@`, then `.*` never fails, which keeps the time linear.
+        text = _USER_INFO.sub(MASK, text[: last_at + 1]) + text[last_at + 1 :]
+    return _SECRET_PARAMETER.sub(rf"\1{MASK}", text)
+
+
+def mask_value(json_text: str) -> str:
+    """Return what may be shown of a JSON value: `{...}` or `[...]` if it has members, or else the masked scalar."""
+    opening = json_text.lstrip()[:1]
+    if opening not in {"{", "["}:
+        return mask_credentials(json_text)
+    is_empty = json_text.lstrip()[1:].strip() == _CLOSING[opening]
+    return opening + ("" if is_empty else "...") + _CLOSING[opening]
+
+
+def mask_message(message: str) -> str:
+    """Return an exception's message without credentials, and without the dicts, lists and instances that it quotes."""
+    message = _PYDANTIC_INPUT.sub(MASK, mask_credentials(message)[:_MESSAGE_CHARACTERS])
+    found = _CONTAINER.search(message)
+    if found is None:
+        return message
+    opening = found[0][0]
+    _, closing, rest = message[found.start() :].rpartition(_CLOSING[opening])
+    is_last = closing and not {"'", '"'} & set(rest)  # otherwise the rest may quote more, or the repr was cut short
+    return f"{message[: found.start()]}{opening}...{_CLOSING[opening]}{rest if is_last else ''}"

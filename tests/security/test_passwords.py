@@ -1,0 +1,288 @@
+"""A password in an invalid object of an ordinary resource reaches no log record, Event, exception or report."""
+
+import asyncio
+import dataclasses
+import json
+from typing import Annotated, Any, NamedTuple
+
+import attrs
+import msgspec
+import pytest
+from msgspec import Meta
+
+from informer import (
+    ApiListerWatcher,
+    Duration,
+    Problem,
+    QuarantinedError,
+    Resource,
+    blocking,
+    checks,
+    scan,
+)
+from informer.cli.main import execute
+from informer.cli.parser import parse
+from informer.client.http.transport import status_error
+from informer.controller import Manager
+from informer.testing import FakeApiServer
+from tests.models.reading import REQUIRED, make
+
+from .secrets import PASSWORD, Outlet, logging_into
+
+pydantic = pytest.importorskip("pydantic")
+
+DATABASES = Resource("example.test", "v1", "databases", kind="Database")
+EVENTS = Resource("", "v1", "events", kind="Event")
+URL = f"postgres://admin:{PASSWORD}@db.example.test/shop"
+LOGIN = {"user": "admin", "password": PASSWORD}
+
+
+class Case(NamedTuple):
+    """An invalid `spec`, the arguments of an informer that rejects it, and what the log must still say."""
+
+    spec: dict[str, Any]
+    reading: dict[str, Any]
+    logged: str
+
+
+def model(library, **fields):
+    hints = {name: field if isinstance(field, tuple) else (field, REQUIRED) for name, field in fields.items()}
+    return {"model": make(library, "Database", spec=(make(library, "Spec", **hints), REQUIRED))}
+
+
+def schema(**properties):
+    root = {"type": "object", "properties": {"spec": {"type": "object", "properties": properties}}}
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": root}}
+    spec = {"group": "example.test", "names": {"plural": "databases", "kind": "Database"}, "versions": [version]}
+    crd = {"kind": "CustomResourceDefinition", "metadata": {"name": "databases.example.test"}, "spec": spec}
+    return {"checks": [checks.schema(crd)]}
+
+
+def holding(spec):
+    return {"model": make("attrs", "Database", spec=(spec, REQUIRED))}
+
+
+@dataclasses.dataclass
+class QuotesItself:
+    user: str
+    password: str
+
+    def __post_init__(self):
+        raise ValueError(f"reserved user in {self}")
+
+
+class Reserved(pydantic.BaseModel):
+    user: str
+    password: str
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def _refuse(cls, value):
+        raise ValueError(f"reserved user in {value}")
+
+
+@attrs.frozen
+class WantsString:
+    login: Any = attrs.field(validator=attrs.validators.instance_of(str))
+
+
+@attrs.frozen
+class HiddenInAttrs:
+    password: str = attrs.field(repr=False, validator=attrs.validators.matches_re("[A-Z]+"))
+
+
+@dataclasses.dataclass
+class HiddenInDataclass:
+    pass_words: dict[str, list[int]] = dataclasses.field(repr=False)
+
+
+@dataclasses.dataclass
+class QuotesItsSecret:
+    user: str
+    password: str = dataclasses.field(repr=False)
+
+    def __post_init__(self):
+        raise ValueError(f"{self.user} may not use {self.password}")
+
+
+@attrs.frozen
+class ValidButHidden:
+    password: str = attrs.field(repr=False)
+
+
+@pydantic.dataclasses.dataclass
+class HiddenInPydanticDataclass:
+    password: str = pydantic.Field(repr=False, max_length=3)
+
+
+def raising(obj):
+    raise ValueError(f"cannot use {obj['spec']}")
+
+
+def wrapping(obj):
+    pydantic.TypeAdapter(int).validate_python(obj["spec"]["url"])
+
+
+SHORT_SECRET = Annotated[pydantic.SecretStr, pydantic.Field(max_length=3)]
+WITH_SECRET = model("pydantic", password=SHORT_SECRET)["model"]
+WITH_NAME = model("msgspec", login=str)["model"]
+EITHER = {"type": "object", "properties": {name: {"type": "string"} for name in (*LOGIN, "token")}}
+EITHER["oneOf"] = [{"required": ["password"]}, {"required": ["token"]}]
+HIDDEN = "spec.password is ***: the value is refused"
+MASKED = 'spec.url is "postgres://***@db.example.test/shop"'
+
+CASES = {
+    "validator of a dataclass": Case(LOGIN, holding(QuotesItself), "spec is {...}: reserved user in QuotesItself(...)"),
+    "validator of a pydantic model": Case(LOGIN, holding(Reserved), "spec is {...}: reserved user in {...}"),
+    "validator of attrs": Case({"login": LOGIN}, holding(WantsString), "spec.login is {...}: TypeError: "),
+    "oneOf": Case({"login": LOGIN | {"token": "t"}}, schema(login=EITHER), "spec.login is {...}: does not fit exactly"),
+    **{
+        f"list for an object in {library}": Case({"login": [LOGIN]}, model(library, login=dict[str, str]), "is [...]: ")
+        for library in ("attrs", "dataclass", "msgspec", "pydantic")
+    },
+    "object for a checked scalar": Case(
+        {"login": LOGIN}, {"checks": [checks.duration("spec.login")]}, "login is {...}"
+    ),
+    "object for a decoder's scalar": Case(
+        {"login": LOGIN}, {"decode": lambda obj: msgspec.json.decode(obj.raw, type=WITH_NAME)}, "spec.login is {...}"
+    ),
+    "exception of a check": Case(LOGIN, {"checks": [raising]}, "ValueError: cannot use {...}"),
+    "exception of a decoder": Case(LOGIN, {"decode": raising}, "ValueError: cannot use {...}"),
+    "pydantic's error in another": Case({"url": URL * 2 + PASSWORD}, {"checks": [wrapping]}, "input_value=***"),
+    "SecretStr": Case(LOGIN, {"model": WITH_SECRET}, HIDDEN),
+    "SecretStr in a decoder": Case(LOGIN, {"decode": lambda obj: WITH_SECRET.model_validate_json(obj.raw)}, HIDDEN),
+    "list of SecretStr": Case(LOGIN, model("pydantic", password=list[pydantic.SecretStr] | None), HIDDEN),
+    "Secret of an integer": Case(LOGIN, model("pydantic", password=pydantic.Secret[int]), HIDDEN),
+    "repr=False in pydantic": Case(LOGIN, model("pydantic", password=(int, pydantic.Field(repr=False))), HIDDEN),
+    "repr=False in a pydantic dataclass": Case(LOGIN, holding(HiddenInPydanticDataclass), HIDDEN),
+    "repr=False in attrs": Case(LOGIN, holding(HiddenInAttrs | None), HIDDEN),
+    "repr=False above the value": Case(
+        {"pass-words": {"a": [PASSWORD]}}, holding(HiddenInDataclass), "spec.pass-words.a[0] is ***"
+    ),
+    "repr=False and a check": Case(
+        LOGIN, holding(ValidButHidden) | {"checks": [checks.duration("spec.password")]}, HIDDEN
+    ),
+    "repr=False and a validator": Case(LOGIN, holding(QuotesItsSecret), "admin may not use ***"),
+    "format: password": Case(LOGIN, schema(password={"type": "string", "format": "password", "maxLength": 3}), HIDDEN),
+    "URL with a pattern": Case({"url": URL}, model("msgspec", url=Annotated[str, Meta(pattern="^https")]), MASKED),
+    "URL in pydantic": Case({"url": URL}, model("pydantic", url=pydantic.HttpUrl), MASKED),
+    "URL for a duration": Case({"url": f"a://:{PASSWORD}@h"}, model("attrs", url=Duration), '"a://***@h"'),
+    "URL in a list": Case({"urls": [URL]}, model("attrs", urls=list[int]), 'spec.urls[0] is "postgres://***@db'),
+}
+
+
+def database(spec):
+    return {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec}
+
+
+def leaks(outlet):
+    return [text for text in outlet.texts if PASSWORD[:7] in text]  # a reason may quote only its beginning
+
+
+def take_entry(outlet, entry):
+    outlet.take(entry, entry.summary, entry.problems, entry.fix_commands(), str(QuarantinedError(entry)))
+
+
+async def event_and_log(server, api, reading, outlet):
+    """Run an operator until it has recorded an Event. Return its message and the quarantined object."""
+    manager = Manager("databases", api=api, leader_election=False, port=None, handle_signals=False)
+    with logging_into(outlet, "informer"):
+        await manager.start()
+        databases = manager.factory.informer(DATABASES, **reading)
+        await asyncio.sleep(15)
+        (entry,) = databases.lister.withheld()
+        await manager.stop()
+    (event,) = server.objects(EVENTS)
+    return event["message"], entry
+
+
+@pytest.mark.parametrize("name", CASES)
+async def test_password_in_an_invalid_object_is_never_quoted(name):
+    """When an invalid object has a password, the log should name the fault, but nothing should quote the password."""
+    spec, reading, logged = CASES[name]
+    outlet = Outlet()
+    async with FakeApiServer([DATABASES, EVENTS]) as server, server.api_client() as api:
+        server.create(DATABASES, database(spec))
+        message, entry = await event_and_log(server, api, reading, outlet)
+        assert any(logged in text and "is withheld" in text for text in outlet.texts), entry.summary
+        report = await scan(ApiListerWatcher(api, DATABASES), **reading)
+    outlet.take(message, report)
+    for one in (entry, *report.bad):
+        take_entry(outlet, one)
+    assert leaks(outlet) == []
+
+
+@pytest.mark.parametrize("output", ["table", "json"])
+@pytest.mark.parametrize("name", ["oneOf", "SecretStr", "URL in pydantic"])
+async def test_command_does_not_print_the_password(name, output, tmp_path, capsys):
+    """When `scan` reports an invalid object, its output should have the field but not the password."""
+    spec = {"oneOf": {"password": LOGIN}, "SecretStr": LOGIN, "URL in pydantic": {"password": URL}}[name]
+    how = ["--model", f"{__name__}:WITH_SECRET"] if name == "SecretStr" else ["--check", "duration:spec.password"]
+    async with FakeApiServer([DATABASES]) as server:
+        server.create(DATABASES, database(spec))
+        kubeconfig = str(server.kubeconfig(tmp_path / "config"))
+        code = await execute(parse(["scan", "databases", "-A", "--kubeconfig", kubeconfig, "-o", output, *how]))
+    printed = "".join(capsys.readouterr())
+    assert (code, "spec.password" in printed, PASSWORD[:7] in printed) == (1, True, False)
+
+
+def test_blocking_informer_does_not_quote_the_password(tmp_path):
+    """When a blocking informer quarantines an object, neither its log nor its entry should have the password."""
+    outlet = Outlet()
+    with FakeApiServer([DATABASES]) as server, logging_into(outlet, "informer"):
+        server.create(DATABASES, database(LOGIN))
+        with blocking.connect(kubeconfig=server.kubeconfig(tmp_path / "config")) as api:
+            with blocking.InformerFactory(api) as factory:
+                databases = factory.informer(DATABASES, model=WITH_SECRET)
+                factory.wait_for_sync(timeout=60)
+                (entry,) = databases.lister.withheld()
+    take_entry(outlet, entry)
+    assert (entry.summary.startswith(HIDDEN), leaks(outlet)) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("spec", "path"), [({"timeout": "10 minutes"}, "spec.timeout"), ({"timeouts": ["10 minutes"]}, "spec.timeouts[*]")]
+)
+async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
+    """When a scalar is invalid, the log should quote it. The Event should name only the field, what is expected and a fix."""
+    outlet = Outlet()
+    async with FakeApiServer([DATABASES, EVENTS]) as server, server.api_client() as api:
+        server.create(DATABASES, database(spec))
+        message, _ = await event_and_log(server, api, {"checks": [checks.duration(path)]}, outlet)
+    field = path.replace("*", "0")
+    assert any(f'{field} is "10 minutes": not a duration' in text for text in outlet.texts)
+    assert f"{field} is invalid (expected: a duration such as 10m). To fix it, run: kubectl patch" in message
+    assert "minutes" not in message
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        ("amqp://user:p/a s@s@host/path", "amqp://***@host/path"),
+        ("https://token@host", "https://***@host"),
+        ("user:pass@tcp(host)/shop", "***@tcp(host)/shop"),
+        ("https://host/?user=a&access_token=abc&x=1", "https://host/?user=a&access_token=***&x=1"),
+        ("a://u:" + "p" * 500 + "@host", "a://***@host"),
+        *((text, text) for text in ("me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")),
+    ],
+)
+def test_only_the_credentials_of_a_url_are_masked(value, shown):
+    """When a value has credentials, however malformed or long, they should be masked and the rest should stay."""
+    assert Problem(("url",), json.dumps(value), "invalid").value == json.dumps(shown)
+
+
+@pytest.mark.parametrize(
+    "denier",
+    ['admission webhook "a.test" denied the request', "ValidatingAdmissionPolicy 'a' with binding 'b' denied request"],
+)
+def test_denial_of_a_secret_names_only_who_denied_it(denier):
+    """When admission control denies a write of a Secret, the error should hide its message, reason and causes."""
+    details = {"causes": [{"message": f"weak: {PASSWORD}"}]}
+    status = {"kind": "Status", "message": f"{denier}: weak: {PASSWORD}", "reason": PASSWORD, "details": details}
+    body = json.dumps(status | {"code": 403}).encode()
+    error = status_error("POST", 403, body, {}, sensitive=True)
+    outlet = Outlet()
+    outlet.take(error)
+    assert (leaks(outlet), error.reason) == ([], "Forbidden")
+    assert f"{denier}: (not shown: the resource is sensitive)" in str(error)
+    assert PASSWORD in str(status_error("POST", 403, body, {}))
