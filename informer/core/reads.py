@@ -112,11 +112,14 @@ class Reads:
         reads.index()
         return reads.listed_uids.get(key)
 
-    def omitted(self) -> Iterator[QuarantinedObject]:
-        """Yield the objects that a listing would have included if they had not been quarantined."""
+    def omitted(self, *, among: Collection[str] | None = None) -> Iterator[QuarantinedObject]:
+        """Yield the objects that a listing has omitted because they were quarantined, or only those with given uids."""
         for (_, namespace, label_selector), quarantined in [*self._omissions.items()]:
             matches = compile_label_selector(label_selector)
-            for entry in quarantined.values():
+            for uid in quarantined if among is None else among:
+                entry = quarantined.get(uid)
+                if entry is None:
+                    continue
                 if namespace in {"", entry.namespace} and matches(entry.metadata.labels):
                     yield entry
 
