@@ -10,6 +10,7 @@ from informer.controller.context import Context
 from informer.controller.controller import Controller
 from informer.controller.failures import RetryError, TerminalError
 from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
+from informer.controller.log_filter import ReconcileFields
 from informer.controller.manager import Manager
 from informer.controller.singleton import Singleton
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
@@ -24,6 +25,7 @@ __all__ = [
     "Leadership",
     "Manager",
     "NotLeaderError",
+    "ReconcileFields",
     "Requeue",
     "RetryError",
     "Singleton",

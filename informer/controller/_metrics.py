@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Iterator
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from attrs import define, field
 
@@ -15,27 +15,29 @@ if TYPE_CHECKING:
 RESULTS = ("success", "requeue", "error", "timeout", "terminal")
 _BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0)
 """The histogram buckets in seconds. Prometheus's default buckets end at 10 s, but a reconcile may take 120 s."""
-_GAUGES = (
-    ("informer_queue_depth", "The number of objects in the work queue that are waiting for a worker.", "queue_depth"),
-    ("informer_workers", "The maximum number of concurrent reconciles.", "workers"),
-    ("informer_workers_active", "The number of reconciles in progress.", "active"),
-    ("informer_longest_run_seconds", "How long the oldest reconcile in progress has been running.", "longest_run"),
-)
 
 
-class Observed(Protocol):
-    """The state of a controller that the gauges read at each scrape."""
+class Gauges(NamedTuple):
+    """The state of a controller at one scrape. Each field is exported with the prefix `informer_`."""
 
-    name: str
+    queue_depth: int
+    workers: int
+    workers_active: int
+    longest_run_seconds: float
+    failing_keys: int
+    oldest_failure_seconds: float
+    oldest_terminating_seconds: float
 
-    @property
-    def queue_depth(self) -> int: ...
-    @property
-    def workers(self) -> int: ...
-    @property
-    def active(self) -> int: ...
-    @property
-    def longest_run(self) -> float: ...
+
+_GAUGE_HELP = {
+    "queue_depth": "The number of objects in the work queue that are waiting for a worker.",
+    "workers": "The maximum number of concurrent reconciles.",
+    "workers_active": "The number of reconciles in progress.",
+    "longest_run_seconds": "How long the oldest reconcile in progress has been running.",
+    "failing_keys": "The number of objects and singletons whose last reconcile raised an exception.",
+    "oldest_failure_seconds": "How long ago the oldest current series of failed reconciles began.",
+    "oldest_terminating_seconds": "The time since the deletionTimestamp of the oldest object that the finalizer holds.",
+}
 
 
 @define(eq=False)
@@ -48,7 +50,7 @@ class _Families:
     unseen_write_seconds: Any
     leader: Any
     writes: Any
-    controllers: list[Observed] = field(factory=list)
+    controllers: list[tuple[str, Callable[[], Gauges]]] = field(factory=list)
 
     def describe(self) -> list[Any]:
         """Return no descriptions, so that registering this collector does not call `collect`."""
@@ -59,14 +61,14 @@ class _Families:
         from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - only with a registry
 
         # Controllers of different managers in one process may share a name. Their values are combined.
-        named: dict[str, list[Observed]] = {}
-        for controller in [*self.controllers]:
-            named.setdefault(controller.name, []).append(controller)
-        for metric, text, attribute in _GAUGES:
-            family = GaugeMetricFamily(metric, text, labels=["controller"])
-            for name, controllers in named.items():
-                values = [float(getattr(controller, attribute)) for controller in controllers]
-                family.add_metric([name], max(values) if attribute == "longest_run" else sum(values))
+        named: dict[str, list[Gauges]] = {}
+        for name, read in [*self.controllers]:
+            named.setdefault(name, []).append(read())
+        for index, gauge in enumerate(Gauges._fields):
+            family = GaugeMetricFamily(f"informer_{gauge}", _GAUGE_HELP[gauge], labels=["controller"])
+            for name, readings in named.items():
+                values = [float(reading[index]) for reading in readings]
+                family.add_metric([name], max(values) if gauge.endswith("_seconds") else sum(values))
             yield family
 
 
@@ -84,15 +86,15 @@ class ControllerMetrics:
         self._results = {result: self._families.reconciles.labels(name, result) for result in RESULTS if self._families}
         self._histograms: dict[Any, Any] = {}
 
-    def observe(self, controller: Observed) -> None:
+    def observe(self, read: Callable[[], Gauges]) -> None:
         """Include a controller in the gauges until `forget` is called."""
         if self._families is not None:
-            self._families.controllers.append(controller)
+            self._families.controllers.append((self._name, read))
 
-    def forget(self, controller: Observed) -> None:
+    def forget(self, read: Callable[[], Gauges]) -> None:
         """Remove a stopped controller from the gauges."""
         if self._families is not None:
-            self._families.controllers.remove(controller)
+            self._families.controllers.remove((self._name, read))
 
     def queued(self, seconds: float) -> None:
         """Record how long a key waited for a worker."""

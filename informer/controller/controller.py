@@ -18,12 +18,13 @@ from informer.controller.names import name_set
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
 from informer.controller.unselected import Unselected
-from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller.urgent_queue import UrgentQueue
+from informer.controller.workqueue import Backoff, WorkItem
 from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
 from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller.writes.send.writer import Writer
 from informer.core.arguments import describe_argument, require_member
-from informer.core.changes import Removed
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     InformerError,
     NotFollowedError,
@@ -97,7 +98,7 @@ class Controller(Runner, Generic[M]):
         self._finalizer = ""
         self._formerly: frozenset[str] = frozenset()
         self._finalize: Finalize[M] | None = None
-        self._unselected = Unselected(informer, self.add)
+        self._unselected = Unselected(informer, self.add, self._terminating)
         self._on_deleted: Callable[[M], object] | None = None
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
@@ -107,7 +108,7 @@ class Controller(Runner, Generic[M]):
             self._own_key,
             changed,
             reads_withheld=True,
-            on_removed=self._on_removed,
+            on_change=self._on_change,
             bypasses_changed=self._has_lost_finalizer,
         )
 
@@ -223,9 +224,11 @@ class Controller(Runner, Generic[M]):
                 " if another installation with the same finalizer name selects them"
             )
         self._finalizer, self._formerly, self._finalize = name, former, finalize
+        self._terminating.finalizers = former | {name}
         if unselected:
             self._unselected.finalizers = former | {name}
         if self.started:
+            self._expedite_cleanups()
             for key in self._all_keys():
                 super().add(key)
         return self
@@ -262,7 +265,8 @@ class Controller(Runner, Generic[M]):
         Args:
             key: The object's `namespace/name`, or `name` if it is cluster-scoped. A key without an object is not
                 reconciled. For work that belongs to no object, use `Manager.singleton`.
-            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0.
+            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. An object's
+                first cleanup, and the first reconcile after a requeue's `Deadline` has passed, have priority 1.
 
         Raises:
             ValueError: `key` does not have that form.
@@ -283,15 +287,12 @@ class Controller(Runner, Generic[M]):
     def _helpers(self) -> Iterable[Work]:
         return [self._unselected.run()]
 
-    def _begin(
-        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
-    ) -> Work | None:
+    def _begin(self, queue: UrgentQueue, item: WorkItem[str], writer: Writer, free: asyncio.Semaphore) -> Work | None:
         obj = self._find(item.key)
         self._forget_deleted(item.key)
         if obj is None and item.key not in self._unselected.suspects:
             _log.debug("controller %s: there is no object %s, so it gets no run", self.name, item.key)
-            self._histories.pop(item.key, None)
-            queue.done(item, None)
+            self._forget(queue, item)
         elif self._held.hold(item.key):
             queue.done(item, None)
         elif obj is None:
@@ -301,7 +302,7 @@ class Controller(Runner, Generic[M]):
         return None
 
     async def _work_on_unselected(
-        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
+        self, queue: UrgentQueue, item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
     ) -> None:
         """Process a key that is not in the cache, but whose object may still exist with our finalizer. See
         `Unselected`.
@@ -313,8 +314,7 @@ class Controller(Runner, Generic[M]):
             _log.warning("controller %s: cannot tell if %s still has the finalizer: %s", self.name, item.key, error)
         else:
             if obj is None or self._closing:
-                self._histories.pop(item.key, None)
-                queue.done(item, None)
+                self._forget(queue, item)
             elif not self._postpone(queue, item, obj):
                 await self._work(queue, item, obj, writer, free)
                 # No watch event will report this object's deletion, so drop its history now.
@@ -437,8 +437,16 @@ class Controller(Runner, Generic[M]):
             return False
         return self._finalizer in old.metadata.finalizers and self._finalizer not in new.metadata.finalizers
 
+    def _on_change(self, change: Change[Any]) -> None:
+        match change:
+            case Added(KubeObject() as obj) | Updated(_, KubeObject() as obj) | Quarantined(_, obj):
+                self._terminating.note(obj)
+            case Removed(KubeObject() | QuarantinedObject() as obj):  # `_own_key` reports any other result of `decode`
+                self._terminating.forget(obj.key)
+                self._on_removed(change)
+
     def _on_removed(self, change: Removed[Any]) -> None:
-        if self.started and hasattr(change.object, "key"):  # otherwise `_own_key` reports the informer's `decode`
+        if self.started:
             self._unselected.on_removed(change)
             # An object that was never valid was never reconciled, and has no state to pass to `on_deleted`.
             if self._on_deleted and not isinstance(change.object, QuarantinedObject):

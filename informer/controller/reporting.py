@@ -51,7 +51,11 @@ class Reporter:
         object has been deleted since the reconcile began.
         """
         __tracebackhide__ = self.sensitive  # as in `_log_failure`
-        self.metrics.finished(_result_name(outcome), seconds)
+        result = _result_name(outcome)
+        self.metrics.finished(result, seconds)
+        if _log.isEnabledFor(logging.DEBUG):
+            fields = {"controller": self.name, "key": item.key, "seconds": seconds, "result": result}
+            _log.debug("controller %s: reconciled %s in %.3f s: %s", self.name, item.key, seconds, result, extra=fields)
         if isinstance(outcome, Exception):
             self._log_failure(item, outcome, writes, delay, deleted=deleted)
         elif item.failures:
@@ -90,6 +94,8 @@ class Reporter:
             rest = writes.history.wait_seconds(writes.object)
             attempt = "with the next start" if delay is None else f"in {max(delay, rest):.1f} s"
             follows = f"failure {item.failures + 1} in a row; next attempt {attempt}"
+        if isinstance(error, RunTimeoutError) and error.awaits:
+            follows += f"; it was waiting in {error.awaits}"
         _log.log(
             level,
             "controller %s: %s failed: %s (%s)",

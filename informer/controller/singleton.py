@@ -13,7 +13,8 @@ from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import require_all_objects
-from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller.urgent_queue import UrgentQueue
+from informer.controller.workqueue import Backoff, WorkItem
 from informer.controller.writes.send.writer import Writer
 from informer.informers.shared_informer import SharedInformer
 
@@ -88,9 +89,7 @@ class SingletonRunner(Runner):
     def _all_keys(self) -> Iterable[str]:
         return [self.name]
 
-    def _begin(
-        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
-    ) -> Work | None:
+    def _begin(self, queue: UrgentQueue, item: WorkItem[str], writer: Writer, free: asyncio.Semaphore) -> Work | None:
         return None if self._postpone(queue, item, None) else self._work(queue, item, None, writer, free)
 
     async def _call(self, context: Context, _writes: object) -> Requeue | None:

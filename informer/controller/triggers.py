@@ -63,15 +63,15 @@ class Triggers:
         changed: Callable[[T], object] | None,
         *,
         reads_withheld: bool = False,
-        on_removed: Callable[[Removed[Any]], None] | None = None,
+        on_change: Callable[[Change[Any]], None] | None = None,
         bypasses_changed: Callable[[Any, Any], bool] = lambda _old, _new: False,
     ) -> None:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
         `keys` receives the object as the cache stores it. For a quarantined object, it receives the
         last valid state, if any, and also the `QuarantinedObject` if `reads_withheld` is true. `changed`
-        receives the model's instance if there is a model. `on_removed` is called for each object that leaves the
-        cache. `changed` cannot suppress an update for whose old and new object `bypasses_changed` is true, unless the
+        receives the model's instance if there is a model. `on_change` is called first, for every
+        change. `changed` cannot suppress an update for whose old and new object `bypasses_changed` is true, unless the
         running reconcile made that update itself.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
@@ -90,13 +90,13 @@ class Triggers:
                 return False
 
         def handle(change: Change[Any]) -> None:
+            if on_change is not None:
+                on_change(change)
             if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
                 if bypasses_changed(change.old, change.new):
                     self._add_unless_own_write(change.new)
                 return
             states = _states(change, withheld=reads_withheld)
-            if on_removed is not None and isinstance(change, Removed):
-                on_removed(change)
             for obj in states:
                 try:
                     for key in _no_string(keys(obj)):

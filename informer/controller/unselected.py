@@ -16,6 +16,7 @@ from attrs import Factory, define, field
 
 from informer.cache.backoff import Limiter
 from informer.cache.reflector import Reflector
+from informer.controller.stuck import Terminating
 from informer.core.changes import Removed
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -37,12 +38,14 @@ class Unselected:
     Attributes:
         informer: The controller's informer.
         add: Adds a key to the controller's work queue.
+        terminating: The controller's record of terminating objects, to which unselected ones are added.
         finalizers: The finalizer's current and former names. It is empty unless the finalizer has `unselected=True`.
         suspects: The UID for each key that the controller must `read` from the server if it is not in the cache.
     """
 
     informer: SharedInformer[Any]
     add: Callable[[str], None]
+    terminating: Terminating
     finalizers: frozenset[str] = frozenset()
     suspects: dict[str, str] = field(factory=dict, init=False)
     _finalized: dict[str, str] = field(factory=dict, init=False)
@@ -65,6 +68,7 @@ class Unselected:
         request.
         """
         if self.suspects.get(obj.key) == obj.uid:
+            self.terminating.forget(obj.key)
             del self.suspects[obj.key]
         elif self.finalizers and self.informer.unselected:
             self._finalized[obj.key] = obj.uid
@@ -81,6 +85,7 @@ class Unselected:
         uid = self.suspects.pop(key)
         scope = self.informer.scopes.get("") or self.informer.scopes.get(namespace)
         if scope is None:
+            self.terminating.forget(key)
             return None
         try:
             page = await self.informer.unselected(namespace, name).list(ListOptions(resource_version="", limit=None))
@@ -89,7 +94,9 @@ class Unselected:
             raise
         obj = next(map(_object, page.items), None)
         if obj is None or self.finalizers.isdisjoint(obj.metadata.finalizers) or not scope.wanted_by:
+            self.terminating.forget(key)
             return None
+        self.terminating.note(obj)
         if obj.metadata.deletion_timestamp is None:
             if tracker := self._trackers.get(scope):
                 tracker.wake()
@@ -175,11 +182,13 @@ class _Tracker:
             state = (event.uid, metadata.deletion_timestamp, metadata.generation)
             if metadata.deletion_timestamp is not None and state != self._known.get(key):
                 self.owner.suspects[key] = event.uid
+                self.owner.terminating.note(_object(event))
                 self.owner.add(key)
             self._known[key] = state
 
     def discard(self, key: str, /) -> None:
-        self._known.pop(key, None)
+        if self._known.pop(key, None) is not None and key in self.owner.suspects:
+            self.owner.add(key)  # A cleanup that is not retried would otherwise count as stuck for ever.
 
     async def publish(self, _resource_version: str, /) -> None:
         for key in self._unlisted:

@@ -103,6 +103,12 @@ class Reads:
         reads.index()
         return [*reads.states.get((resource.version, key), ())]
 
+    def all_states(self, resource: Resource) -> list[KubeObject]:
+        """Return every state in which the caller has read an object of a resource."""
+        reads = self._of(resource)
+        reads.index()
+        return [read.state for states in reads.states.values() for read in states]
+
     def listed_uid(self, resource: Resource, key: str) -> str | None:
         """Return the uid with which a listing has last returned an object, or None if no listing has returned it.
 

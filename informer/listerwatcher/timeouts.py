@@ -39,8 +39,7 @@ MISSED_BOOKMARKS = 3
 ONE_OBJECT = 30.0
 """The timeout for reading or writing one object, or for reading a discovery document."""
 EVENT = 10.0
-"""The timeout for writing an Event. It is short because Events are written one at a time, so later Events have to wait.
-"""
+"""The timeout for one attempt to write an Event. It is short, because only a few Events are written at a time."""
 ERROR_BODY = 5.0
 """The timeout for reading the body of an error response after its HTTP status has arrived."""
 

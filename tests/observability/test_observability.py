@@ -11,7 +11,6 @@ import shutil
 import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,7 +20,7 @@ from prometheus_client import CollectorRegistry
 from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, RefusalKind
 from informer import SharedInformer
 from informer.cache.backoff import RetryDelays
-from informer.controller._metrics import ControllerMetrics, count_leader, write_counter
+from informer.controller._metrics import ControllerMetrics, Gauges, count_leader, write_counter
 from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
 from tests.processes import CHILD_SECONDS
@@ -33,9 +32,6 @@ DASHBOARD = DOCS / "observability" / "dashboard.json"
 COMMON = {"resource", "informer"}
 CONTROLLERS = {"controller", "manager"}
 PROMETHEUS = {"le", "job", "instance", "namespace", "pod"}
-
-
-CONTROLLER = SimpleNamespace(name="widgets", queue_depth=0, workers=4, active=0, longest_run=0.0)
 
 
 def families() -> dict[str, tuple[str, str, frozenset[str]]]:
@@ -52,7 +48,7 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     counted.attempted(Outcome.EVICTED, 0.1)
     counted.throttled("interval")
     controllers = ControllerMetrics(registry, "widgets")
-    controllers.observe(CONTROLLER)
+    controllers.observe(lambda: Gauges(*[0] * len(Gauges._fields)))
     controllers.queued(0.1)
     controllers.finished("success", 0.1)
     controllers.unseen(0.1)

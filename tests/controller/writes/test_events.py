@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from informer import checks
-from informer.controller.writes.events import EventRecorder, report_unreadable
+from informer.controller.writes.events import EventRecorder, report_troubles, unreadable
 from informer.testing import faults, match
 from tests.controller.operating import EVENTS, WEBSITES, operating, website
 from tests.controller.writes.stepping import BROKEN, stepping, warnings
@@ -105,6 +105,7 @@ async def test_failed_event_writes_log_one_warning(server, caplog, answer, cause
     server.faults.add(match("create", EVENTS), answer, times=None)
     async with stepping(server) as step:
         await step(saying("one", "two"))
+        await asyncio.sleep(125)
     (text,) = warnings(caplog)
     assert text.endswith(cause)
 
@@ -132,7 +133,7 @@ async def test_quarantine_event_is_renewed_every_half_hour(server):
     """
     entry = await quarantined(server, checks=[checks.duration("spec.domain")])
     events = Mock(EventRecorder)
-    reporting = asyncio.create_task(report_unreadable(events, lambda: [entry]))
+    reporting = asyncio.create_task(report_troubles(events, lambda: [unreadable(entry)]))
     await asyncio.sleep(1795)
     assert events.record.call_count == 1
     await asyncio.sleep(1795)

@@ -8,7 +8,8 @@ PREFIX = "informer.controller.writes."
 
 # From the ground up. A folder or module may import from the rows above its own, and a folder also from itself.
 LAYERS = [
-    ["__init__", "conditions", "events", "managed_fields"],
+    ["__init__", "conditions", "event_delivery", "event_subject", "managed_fields"],
+    ["events"],
     ["noop", "send"],
     ["baseline", "observed_state", "own_changes", "record"],
     ["calls"],

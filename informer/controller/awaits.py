@@ -1,0 +1,36 @@
+"""Describe where a suspended coroutine is waiting, without showing the value of any variable."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from types import CoroutineType, FrameType, GeneratorType
+
+_MAX_FRAMES = 20
+
+
+def describe_awaits(coroutine: object) -> str:
+    """Return the chain of awaits, such as `reconcile (main.py:12) -> fetch (main.py:5) -> sleep (tasks.py:639)`.
+
+    The chain starts at the caller's own function. It ends at a future, so it does not continue into another task.
+    """
+    frames = [*_frames(coroutine)]
+    while len(frames) > 1 and frames[0].f_globals.get("__package__") == __package__:
+        del frames[0]
+    places = [
+        f"{frame.f_code.co_name} ({Path(frame.f_code.co_filename).name}:{frame.f_lineno})"
+        for frame in frames[:_MAX_FRAMES]
+    ]
+    return " -> ".join(places)
+
+
+def _frames(awaitable: object) -> Iterator[FrameType]:
+    while True:
+        if isinstance(awaitable, CoroutineType):
+            frame, awaitable = awaitable.cr_frame, awaitable.cr_await
+        elif isinstance(awaitable, GeneratorType):
+            frame, awaitable = awaitable.gi_frame, awaitable.gi_yieldfrom
+        else:
+            return
+        if frame is not None:
+            yield frame

@@ -1,0 +1,117 @@
+"""A first cleanup and a reconcile for a deadline go before routine work."""
+
+import asyncio
+
+import pytest
+
+from eviction import Deadline
+from informer.controller import Requeue, RetryError
+from informer.testing import now
+from tests.controller.managing import named
+from tests.controller.operating import WEBSITES, operating
+
+FINALIZER = "example.test/dns"
+
+
+class Busy:
+    """A reconcile function that takes a second for each routine object, and calls `special` for the object `z`."""
+
+    def __init__(self, server, special):
+        self.special = special
+        self.clock = asyncio.get_running_loop().time
+        self.began = self.clock()
+        self.times = []
+        self.order = []
+        for name in [*(f"routine-{number:02}" for number in range(40)), "z"]:
+            server.create(WEBSITES, named(f"shop/{name}", finalizers=[FINALIZER]))
+
+    async def __call__(self, obj, context):
+        self.order.append(obj.name)
+        if obj.name == "z":
+            self.times.append(self.clock() - self.began)
+            return await self.special(context)
+        await asyncio.sleep(1)
+        return Requeue.NOW
+
+    def running(self, server):
+        return operating(server, self, lambda _, controller: controller.finalizer(FINALIZER, self), workers=1)
+
+    def deadline(self, seconds):
+        return Deadline.since(now(), seconds, now=now(), clock=self.clock)
+
+
+@pytest.mark.parametrize("deleted_at", [None, 5.5], ids=["before the start", "while it is waiting"])
+async def test_only_the_first_cleanup_goes_first(server, deleted_at):
+    """When an object is being deleted, its first cleanup should go before the waiting keys, but not the retry."""
+
+    async def fail(_context):
+        raise RetryError
+
+    busy = Busy(server, fail)
+    if deleted_at is None:
+        server.delete(WEBSITES, "z", namespace="shop")
+    async with busy.running(server) as (_, controller):
+        if deleted_at is not None:
+            await asyncio.sleep(deleted_at)
+            for key in controller.informer.lister:
+                controller.add(key)  # with the priority of a change
+            server.delete(WEBSITES, "z", namespace="shop")
+        await asyncio.sleep(30)
+    (cleaned_up_at,) = busy.times
+    assert cleaned_up_at <= (deleted_at or 0) + 2
+
+
+@pytest.mark.parametrize("delay", [600, 1], ids=["delayed", "already waiting"])
+async def test_only_the_first_reconcile_after_a_deadline_goes_first(server, delay):
+    """When a requeue's deadline passes, its key should go first once. The expired deadline should not do that again."""
+    deadlines = []
+
+    async def requeue(_context):
+        if not deadlines:
+            deadlines.append(busy.deadline(10))
+        return deadlines[0].clamp(Requeue.after(delay))
+
+    busy = Busy(server, requeue)
+    async with busy.running(server):
+        await asyncio.sleep(100)
+    first, at_deadline, later = busy.times[:3]
+    assert 10 <= at_deadline - first <= 12
+    assert later - at_deadline >= 39
+
+
+async def test_deadline_that_passes_during_a_reconcile_goes_first(server):
+    """When a deadline passes while its reconcile is running, the next reconcile should go first."""
+
+    async def overrun(_context):
+        if len(busy.times) > 1:
+            return None
+        deadline = busy.deadline(1)
+        await asyncio.sleep(2)
+        return deadline.clamp(Requeue.after(600))
+
+    busy = Busy(server, overrun)
+    async with busy.running(server):
+        await asyncio.sleep(60)
+    assert busy.times[1] - busy.times[0] <= 4.5
+
+
+async def test_urgent_keys_do_not_starve_the_others(server):
+    """When many cleanups are urgent, every fifth key should still be the one that has waited longest."""
+    order = []
+
+    async def work(obj, _context):
+        order.append(obj.name)
+        await asyncio.sleep(1)
+
+    for name in [*(f"doomed-{number}" for number in range(20)), "routine-0", "routine-1"]:
+        server.create(WEBSITES, named(f"shop/{name}", finalizers=[FINALIZER]))
+    async with operating(server, work, lambda _, one: one.finalizer(FINALIZER, work), workers=1) as (_, controller):
+        await asyncio.sleep(30.5)
+        for key in ("shop/routine-0", "shop/routine-1"):
+            controller.add(key)
+        await asyncio.sleep(0.1)
+        for number in range(20):
+            server.delete(WEBSITES, f"doomed-{number}", namespace="shop")
+        order.clear()
+        await asyncio.sleep(6)
+    assert [name for name in order[:5] if not name.startswith("doomed")] == ["routine-1"]
