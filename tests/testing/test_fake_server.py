@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
-from kubernetes_asyncio.client import Configuration, CoreV1Api
+from kubernetes_asyncio.client import CoreV1Api
 
 from informer.core.resource import Resource
 from informer.testing import End, FakeApiServer, StatusError, SubresourceCall, faults, match, run
@@ -327,9 +327,6 @@ async def test_missing_kind_is_guessed_from_the_plural(http: Http, server: FakeA
     assert CLUSTERS.kind == "Cluster"
 
 
-@pytest.mark.skipif(
-    not hasattr(Configuration(), "trust_env"), reason="this kubernetes-asyncio always asks the proxy of the environment"
-)
 async def test_client_ignores_the_proxy_of_the_environment(
     server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
