@@ -121,6 +121,57 @@ groups:
             If it is stuck, the log names the handler and the object in a line with "has been busy with one call".
             Find out what the handler is waiting for, then restart the pod.
           runbook: docs/on-call.md#from-an-alert
+      # The next alerts combine all replicas, and look back a few minutes, so that a new leader continues an alert.
+      # A restart begins a new series of failures, which the longer of the two ranges bridges.
+      - alert: ControllerKeysFailing
+        expr: >-
+          max without (instance, pod) (max_over_time(informer_oldest_failure_seconds[20m])) > 900
+          and max without (instance, pod) (max_over_time(informer_failing_keys[2m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The controller {{ $labels.controller }} has been failing to reconcile an object for at least 15 minutes"
+          description: >-
+            The leader's log names each object with its error, in a line with "failed:".
+            Unless that error is a RetryError, the object also has an Event:
+            kubectl get events -A --field-selector reason=ReconcileFailed
+          runbook: docs/on-call.md#from-an-alert
+      # This lists the labels to keep, because any label that differs between replicas would make a standby look leaderless.
+      # A replica without leader election counts as a leader.
+      - alert: ControllerHasNoLeader
+        expr: max by (cluster, job, namespace, manager) (informer_leader) == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No replica of {{ $labels.manager }} is the leader, so nothing is reconciled"
+          description: >-
+            The replicas cannot acquire their Lease, or their caches cannot sync. Their logs and /readyz show which.
+            Another process may also hold the Lease: kubectl -n {{ or $labels.namespace "NS" }} get lease {{ $labels.manager }}
+          runbook: docs/on-call.md#from-an-alert
+      - alert: ControllerQueueNotEmptying
+        expr: max without (instance, pod) (min_over_time(informer_queue_depth[5m])) > 0
+        for: 55m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The work queue of {{ $labels.controller }} has not been empty for an hour"
+          description: >-
+            Changes are reconciled late, because all workers are busy. The reconciles are too slow or too frequent,
+            or the controller needs more workers.
+          runbook: docs/on-call.md#from-an-alert
+      - alert: ControllerFinalizerWaiting
+        expr: max without (instance, pod) (max_over_time(informer_oldest_terminating_seconds[2m])) > 7200
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The finalizer of {{ $labels.controller }} has held an object in Terminating for {{ $value | humanizeDuration }}"
+          description: >-
+            The cleanup keeps failing or waiting. Find the object by its deletionTimestamp, and read its Events and the
+            leader's log. Do not remove the finalizer before you know what the cleanup has left behind.
+          runbook: docs/on-call.md#from-an-alert
       # The gauge only covers evictions that are still being retried. A drain that reaches its deadline drops out of it,
       # even if the node is still blocked. The threshold of 3600 s must therefore be well below the shortest deadline of
       # your drains. For shorter deadlines, see "Deadlines and alerts" in docs/eviction.md.

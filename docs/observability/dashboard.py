@@ -112,6 +112,9 @@ ROWS = (
                 "More workers reduce this, unless the reconciles block each other.",
                 "s",
             ),
+            Panel("Failing keys", (("informer_failing_keys", "{{controller}}"),), "Keys whose last reconcile raised an exception."),
+            Panel("Oldest failure", (("informer_oldest_failure_seconds", "{{controller}}"),), unit="s"),
+            Panel("Longest wait for the finalizer", (("informer_oldest_terminating_seconds", "{{controller}}"),), unit="s"),
             Panel("Work queue depth", (("informer_queue_depth", "{{controller}}"),)),
             Panel(
                 "Workers",

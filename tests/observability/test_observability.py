@@ -31,7 +31,7 @@ ALERTS = DOCS / "observability" / "alerts.yaml"
 DASHBOARD = DOCS / "observability" / "dashboard.json"
 COMMON = {"resource", "informer"}
 CONTROLLERS = {"controller", "manager"}
-PROMETHEUS = {"le", "job", "instance", "namespace", "pod"}
+PROMETHEUS = {"le", "cluster", "job", "instance", "namespace", "pod"}
 
 
 def families() -> dict[str, tuple[str, str, frozenset[str]]]:
@@ -151,7 +151,8 @@ def test_alert_is_complete_and_uses_existing_metrics(rule: dict[str, Any]) -> No
     assert set(rule["annotations"]) == {"summary", "description", "runbook"}
     dropped = re.findall(r"\bwithout \(([^)]*)\)", in_full(rule["expr"]))
     assert templates.isdisjoint(name.strip() for group in dropped for name in group.split(","))
-    assert " by (" not in in_full(rule["expr"]), "whoever is paged needs the labels of the pod"
+    if rule["alert"] != "ControllerHasNoLeader":  # it concerns all replicas
+        assert " by (" not in in_full(rule["expr"]), "whoever is paged needs the labels of the pod"
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])

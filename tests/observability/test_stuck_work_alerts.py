@@ -1,0 +1,80 @@
+"""promtool's verdict on the alerts for controllers and drains. Each series has one sample a minute."""
+
+import pytest
+import yaml
+
+from tests.observability.test_observability import promtool
+
+pytestmark = pytest.mark.real_time
+A, B = 'controller="c", pod="a"', 'controller="c", pod="b"'
+
+# The alert, the minutes at which it must be firing, and the series. A pod whose series ends has been replaced.
+FIRING = {
+    "a key fails, and the leader changes": (
+        "ControllerKeysFailing",
+        [18, 31, 33, 40, 60],
+        {
+            f"informer_oldest_failure_seconds{{{A}}}": "0+60x30 stale",
+            f"informer_failing_keys{{{A}}}": "1x30 stale",
+            f"informer_oldest_failure_seconds{{{B}}}": "_x31 0+60x30",
+            f"informer_failing_keys{{{B}}}": "_x31 1x30",
+        },
+    ),
+    "no replica leads": (
+        "ControllerHasNoLeader",
+        [15],
+        {'informer_leader{manager="m", pod="a"}': "1 0x20", 'informer_leader{manager="m", pod="b"}': "0x20"},
+    ),
+    "the queue does not empty, and the leader changes": (
+        "ControllerQueueNotEmptying",
+        [65],
+        {f"informer_queue_depth{{{A}}}": "0 9x30 stale", f"informer_queue_depth{{{B}}}": "_x33 9x40"},
+    ),
+    "a finalizer waits": (
+        "ControllerFinalizerWaiting",
+        [130],
+        {f"informer_oldest_terminating_seconds{{{A}}}": "0+60x130"},
+    ),
+}
+QUIET = {
+    "a stream of short failures": {
+        f"informer_oldest_failure_seconds{{{A}}}": "120x200",
+        f"informer_failing_keys{{{A}}}": "5x200",
+    },
+    "a standby with labels of its own": {
+        'informer_leader{manager="m", pod="a", node="1"}': "1x200",
+        'informer_leader{manager="m", pod="b", node="2"}': "0x200",
+    },
+    "replicas without an election": {f'informer_leader{{manager="m", pod="{pod}"}}': "1x200" for pod in "ab"},
+    "a rollout": {
+        'informer_leader{manager="m", pod="a"}': "1x20 stale",
+        'informer_leader{manager="m", pod="b"}': "_x19 0x3 1x180",
+        f"informer_queue_depth{{{B}}}": "_x23 3000-100x30 0x150",
+    },
+    "a queue with bursts": {f"informer_queue_depth{{{A}}}": "50x20 0 " * 9},
+    "a stream of cleanups": {f"informer_oldest_terminating_seconds{{{A}}}": "0+60x30 " * 7},
+}
+
+
+def judge(directory, series, expressions):
+    inputs = [{"series": name, "values": values.strip()} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": expressions}
+    text = yaml.safe_dump({"rule_files": ["alerts.yaml"], "evaluation_interval": "1m", "tests": [test]})
+    (directory / "generated.yaml").write_text(text)
+    promtool(directory, "test", "rules", "generated.yaml")
+
+
+@pytest.mark.parametrize("case", FIRING)
+def test_stuck_work_fires_its_alert(case, tmp_path):
+    """When work is stuck, exactly its alert should fire in time, and keep firing after a change of leader."""
+    alert, minutes, series = FIRING[case]
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+    query = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    judge(tmp_path, series, [{"expr": query, "eval_time": f"{at}m", "exp_samples": expected} for at in minutes])
+
+
+@pytest.mark.parametrize("case", QUIET)
+def test_healthy_operator_fires_no_alert(case, tmp_path):
+    """When an operator is getting its work done, no alert should fire at any time."""
+    query = 'count_over_time(ALERTS{alertstate="firing"}[200m])'
+    judge(tmp_path, QUIET[case], [{"expr": query, "eval_time": "200m", "exp_samples": []}])
