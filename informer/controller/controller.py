@@ -17,7 +17,7 @@ from informer.controller.finalizers import remove_finalizer
 from informer.controller.names import name_set
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
-from informer.controller.unselected import Unselected
+from informer.controller.unselected import Unselected, require_choice
 from informer.controller.urgent_queue import UrgentQueue
 from informer.controller.workqueue import Backoff, WorkItem
 from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
@@ -196,8 +196,8 @@ class Controller(Runner, Generic[M]):
             This controller, so that calls can be chained.
 
         Raises:
-            ValueError: `name` has no domain, `formerly` contains one of the garbage collector's finalizers, or the
-                controller already has a finalizer.
+            ValueError: `name` has no domain, `formerly` contains one of the garbage collector's finalizers, the
+                controller already has a finalizer, or `unselected` is True for a selector outside a factory.
             TypeError: `formerly` is a single string, or contains something other than strings. Or the informer has a
                 selector, and `unselected` is missing.
         """
@@ -217,12 +217,7 @@ class Controller(Runner, Generic[M]):
             raise ValueError(
                 f"the finalizer {min(reserved)!r} belongs to the Kubernetes garbage collector; remove it from formerly="
             )
-        if unselected is None and self.informer.unselected:
-            raise TypeError(
-                f"finalizer() requires unselected=, because the informer of {self.informer.name} has a selector and an"
-                " object can stop matching it. Pass unselected=True to finalize such objects too, or unselected=False"
-                " if another installation with the same finalizer name selects them"
-            )
+        require_choice(self.informer, unselected=unselected)
         self._finalizer, self._formerly, self._finalize = name, former, finalize
         self._terminating.finalizers = former | {name}
         if unselected:

@@ -20,15 +20,39 @@ from informer.controller.stuck import Terminating
 from informer.core.changes import Removed
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
+from informer.core.selectors import field_terms, is_immutable_term
 from informer.core.tasks import TaskGroup
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import Scope
 from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Withheld
+from informer.listerwatcher.source_info import Origin
 
 _POLL_SECONDS = 5.0
 """The interval between checks for namespaces that were added to or removed from the informer."""
+
+
+def require_choice(informer: SharedInformer[Any], *, unselected: bool | None) -> None:
+    """Raise unless the argument `unselected` says what happens to an object that stops matching the selectors."""
+    is_from_factory = informer.unselected is not None
+    if not is_from_factory and not any(_can_be_left(scope.info.origin) for scope in informer.scopes.values()):
+        return
+    if unselected is None:
+        raise TypeError(
+            f"finalizer() requires unselected=, because the informer of {informer.name} has a selector and an"
+            " object can stop matching it. Pass unselected=True to finalize such objects too, or unselected=False"
+            " if another installation with the same finalizer name selects them"
+        )
+    if unselected and not is_from_factory:
+        raise ValueError(
+            f"unselected=True must list {informer.resource} without the selectors, which an informer that was assembled"
+            " by hand cannot do; get the informer from manager.factory"
+        )
+
+
+def _can_be_left(origin: Origin) -> bool:
+    return bool(origin.label_selector) or not all(map(is_immutable_term, field_terms(origin.field_selector)))
 
 
 @define(eq=False)

@@ -211,3 +211,8 @@ def _text_at(obj: Any, steps: list[str]) -> str:
     if obj is None or isinstance(obj, Mapping | list):
         return ""
     return str(obj).lower() if isinstance(obj, bool) else str(obj)
+
+
+def is_immutable_term(term: str) -> bool:
+    """Return whether an object that matches a term of a field selector can never stop matching it."""
+    return re.match(r"\s*(metadata\.name|spec\.nodeName==?[^=])", term) is not None

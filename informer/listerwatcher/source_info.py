@@ -25,11 +25,13 @@ class Origin:
         namespace: The single namespace that the source lists. It is empty if the source lists all namespaces, or if
             that is unknown.
         field_selector: The source's field selector. It is empty if there is none, or if that is unknown.
+        label_selector: The same for its label selector.
     """
 
     server: str = ""
     namespace: str = ""
     field_selector: str = ""
+    label_selector: str = ""
 
 
 def _cannot_tell(_namespace: str, _labels: Mapping[str, str], _uid: str, /) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from informer import KubeObject, QuarantinedObject, Resource, Shard, SharedInformer, checks
+from informer import ApiListerWatcher, KubeObject, QuarantinedObject, Resource, Shard, SharedInformer, checks
 from informer.controller import Context, RetryError
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.managing import Calls, managing, named
@@ -48,6 +48,18 @@ async def test_finalizer_with_a_selector_requires_a_choice(server: FakeApiServer
         with pytest.raises(TypeError, match="unselected=True .* or unselected=False"):
             controller.finalizer(FINALIZER, Calls())
         controller.finalizer(FINALIZER, Calls(), unselected=False)
+
+
+async def test_informer_that_was_assembled_by_hand_cannot_finalize_unselected_objects(server: FakeApiServer) -> None:
+    """When an informer with a selector was assembled by hand, `finalizer` should accept only `unselected=False`."""
+    async with managing(server.api_client()) as manager:
+        async with SharedInformer(ApiListerWatcher(manager.api, WEBSITES, label_selector="ours")) as informer:
+            controller = manager.controller(informer, Calls())
+            with pytest.raises(TypeError, match="requires unselected="):
+                controller.finalizer(FINALIZER, Calls())
+            with pytest.raises(ValueError, match="from manager.factory"):
+                controller.finalizer(FINALIZER, Calls(), unselected=True)
+            controller.finalizer(FINALIZER, Calls(), unselected=False)
 
 
 async def test_object_that_leaves_the_selector_is_left_to_another_installation(server: FakeApiServer) -> None:
