@@ -13,16 +13,18 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
+import logging
 import os
 import random
 import sys
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 
 import attrs
 import hypothesis
 import pytest
 from hypothesis.internal.conjecture import providers
 
+from informer.core import log_guard
 from informer.testing.virtual import VirtualTimeLoop
 from tests.hosts import HOSTS, CoarseLoop, TickingLoop, eager
 from tests.ports import create_server_on_a_reserved_port
@@ -106,3 +108,17 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if played:
         programs, counts = zip(*played, strict=True)
         terminalreporter.write_line(f"{len(set(programs))} programs of the manual passed {sum(counts)} scenes")
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _malformed_log_calls_fail() -> Iterator[None]:
+    """Let a logging call whose arguments do not fit its template fail the test, although the library tolerates it."""
+    report = log_guard._write_to_stderr
+
+    def format_and_report(record: logging.LogRecord, error: Exception) -> None:
+        record.getMessage()
+        report(record, error)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(log_guard, "_write_to_stderr", format_and_report)
+        yield

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from informer.core.arguments import require_number, require_seconds
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.core.functions import is_asynchronous
-from informer.core.log_fields import tolerate_clashes
+from informer.core.log_guard import guard
 from informer.core.objects import KubeObject, is_recreated, same_content
 from informer.core.problems import Problem
 from informer.core.quarantined import QuarantinedObject, same_for_handlers
@@ -104,7 +104,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._count = 0
         self._kept = KeptBytes(max_bytes)
         self._logger = logging.getLogger(logger)
-        tolerate_clashes(self._logger)
+        guard(self._logger)
         self._log = QuarantineLog(self._entries, self._logger, remind_every)
         self._now = now
         self._callbacks: list[Callable[[QuarantineChange], object]] = []

@@ -23,7 +23,7 @@ from google.cloud.logging.handlers.transports import Transport
 
 from informer import Quarantine
 from tests.core.logging_programs import factory_setting, handled_by, run_troubled_operator
-from tests.core.test_log_fields import outline, sync_with_invalid_objects
+from tests.core.test_log_guard import outline, sync_with_invalid_objects
 from tests.observability.test_logging_page import table
 from tests.support import WIDGETS
 
@@ -49,32 +49,27 @@ def calls(records):
     return [entry[:-1] for entry in outline(records)]
 
 
+def drop_duplicates():
+    seen = set()
+    return lambda record: (line := (record.created, record.getMessage())) not in seen and not seen.add(line)
+
+
 @pytest.mark.parametrize("logger", ["", "informer"])
-async def test_googles_handler_gets_each_line_once_without_resource(caplog, google, logger):
-    """When a `CloudLoggingHandler` receives the records, it should work on, and give each handler each line once, without
-    `resource` and with the other fields.
+@pytest.mark.parametrize("own_filter", [None, lambda: logging.Filter("informer"), drop_duplicates])
+async def test_googles_handler_gets_each_line_once(caplog, google, logger, own_filter):
+    """When a `CloudLoggingHandler` with any filter receives the records, it should work on, and give each handler each
+    line once. The other handlers should still get `resource`.
     """
     await run_troubled_operator()
     usual = [*caplog.records]
     caplog.clear()
+    if own_filter:
+        google.addFilter(own_filter())
     with handled_by(google, logger):
         await run_troubled_operator()
     assert calls(google.transport.records) == calls(caplog.records) == calls(usual)
-    assert not any(hasattr(one, "resource") for one in caplog.records)
-    assert [one.object_name for one in caplog.records if one.name == "informer.degraded"] == ["bad", "bad"]
-
-
-async def test_resource_stays_in_records_that_do_not_reach_google(caplog, google, monkeypatch):
-    """When the handler's level or `propagate` keeps a record from Google's handler, it should keep `resource`."""
-    with handled_by(google):
-        google.setLevel(logging.CRITICAL)
-        await sync_with_invalid_objects(1)
-        google.setLevel(logging.NOTSET)
-        monkeypatch.setattr(logging.getLogger("informer"), "propagate", False)
-        with handled_by(caplog.handler, "informer"):
-            await sync_with_invalid_objects(1)
-    assert [one.resource for one in caplog.records] == [str(WIDGETS)] * 2
-    assert google.transport.records == []
+    quarantines = [(one.object_name, one.resource) for one in caplog.records if one.name == "informer.degraded"]
+    assert quarantines == [("bad", str(WIDGETS))] * 2
 
 
 @pytest.mark.parametrize("level", [logging.WARNING, logging.ERROR])
@@ -118,15 +113,6 @@ class Labelling(CloudLoggingHandler):
         return super().handle(record)
 
 
-async def test_handler_that_rejects_the_records_leaves_resource_to_others(caplog, google):
-    """When the program's filter keeps the library's records from Google's handler, it should keep `resource`."""
-    google.addFilter(logging.Filter("program"))
-    with handled_by(google):
-        await sync_with_invalid_objects(1)
-    assert [one.resource for one in caplog.records] == [str(WIDGETS)]
-    assert google.transport.records == []
-
-
 @pytest.mark.parametrize("how", ["filter", "subclass"])
 async def test_handler_that_renames_resource_still_finds_it(google, how):
     """When the program's filter or subclass of Google's handler moves `resource` to a label, it should find the field."""
@@ -139,30 +125,9 @@ async def test_handler_that_renames_resource_still_finds_it(google, how):
     assert [one.labels for one in google.transport.records] == [{"kind": str(WIDGETS)}]
 
 
-@pytest.mark.parametrize("method", ["handle", "filter", "emit"])
-async def test_override_of_any_method_still_finds_resource(google, method):
-    """When the program's subclass of Google's handler diverts the records in any one method, it should find `resource`."""
-    diverted = []
-    subclass = type("Diverting", (CloudLoggingHandler,), {method: lambda _self, record: diverted.append(record)})
-    with handled_by(subclass(google.client, transport=KeepingTransport, resource=PLACE)):
-        await sync_with_invalid_objects(1)
-    assert [one.resource for one in diverted] == [str(WIDGETS)]
-
-
-async def test_google_release_without_its_own_filter_class(caplog, google, monkeypatch):
-    """When google-cloud-logging has no `CloudLoggingFilter`, as before 2.4, and the program's filter keeps the library's
-    records from Google's handler, it should work on after a 503 and keep `resource`.
-    """
-    monkeypatch.delattr("google.cloud.logging_v2.handlers.handlers.CloudLoggingFilter")
-    google.filters = [logging.Filter("program")]
-    with handled_by(google):
-        await run_troubled_operator()
-    assert {one.resource for one in caplog.records if one.name == "informer.reflector"} == {str(WIDGETS)}
-
-
-@pytest.mark.parametrize("setup", ["queue", "memory", "own filter"])
+@pytest.mark.parametrize("setup", ["queue", "memory"])
 async def test_removing_resource_as_the_manual_says(google, monkeypatch, setup):
-    """When Google's handler is behind a queue or a `MemoryHandler`, or has the program's filter, and the loggers in the
+    """When Google's handler is behind a queue or a `MemoryHandler`, and the loggers in the
     manual's row have a filter that removes `resource`, it should work on and deliver the lines.
     """
 
@@ -174,9 +139,8 @@ async def test_removing_resource_as_the_manual_says(google, monkeypatch, setup):
     for name in row[1].split(", "):
         logger = logging.getLogger(name.strip("`"))
         monkeypatch.setattr(logger, "filters", [*logger.filters, drop_resource])
-    google.addFilter(lambda _record: True)
     listener = QueueListener(queue.SimpleQueue(), google)
-    first = {"queue": QueueHandler(listener.queue), "memory": MemoryHandler(1, target=google), "own filter": google}
+    first = {"queue": QueueHandler(listener.queue), "memory": MemoryHandler(1, target=google)}
     listener.start()
     try:
         with handled_by(first[setup]):

@@ -1,13 +1,10 @@
-"""A log field whose name the program's own logging uses is omitted. See also beside_other_loggers.py."""
+"""The program's logging setup cannot stop an informer, or lose its lines. See also beside_other_loggers.py."""
 
 from __future__ import annotations
 
 import ast
-import copy
 import logging
-import sys
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -132,40 +129,94 @@ async def test_later_patch_of_make_record_takes_effect(caplog):
     assert [(one.trace_id, one.object_name) for one in caplog.records] == [(7, "bad-00")]
 
 
-class LikeGooglesHandler(logging.Handler):
-    """Replaces Google's handler, because CI installs that package only on Python 3.11."""
+class Keeping(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        self.records = []
 
     def emit(self, record):
-        assert not hasattr(record, "resource")
+        self.records.append(record)
 
 
-@pytest.mark.parametrize(
-    ("google_level", "copy_level"), [(logging.ERROR, logging.WARNING), (logging.CRITICAL, logging.CRITICAL)]
-)
-async def test_level_of_a_filters_copy_selects_the_handlers(caplog, monkeypatch, google_level, copy_level):
-    """When a logger's filter returns a copy of an error with another level, it should omit `resource` only if Google's
-    handler receives the copy. Python 3.11 ignores the copy, so there the original's level should decide.
+class LikeGooglesHandler(Keeping):
+    """Replaces Google's handler, because CI installs that package only on Python 3.11."""
+
+    def __init__(self):
+        super().__init__()
+        self.addFilter(lambda record: setattr(record, "_resource", getattr(record, "resource", None)) or True)
+
+    def emit(self, record):
+        assert record._resource is None
+        super().emit(record)
+
+
+def fail(*_args, **_kwargs):
+    raise AttributeError("a bug in the logging setup")
+
+
+async def test_handler_that_rejects_resource_gets_each_line_once(caplog, capsys):
+    """When handlers raise on `resource`, it should give them each line once without it, and run their filters once. The
+    handlers before and after them should get each line once with the field.
     """
-
-    def change_level(record):
-        changed = copy.copy(record)
-        changed.levelno = copy_level
-        return changed
-
-    module = SimpleNamespace(CloudLoggingHandler=LikeGooglesHandler)
-    monkeypatch.setitem(sys.modules, "google.cloud.logging_v2.handlers.handlers", module)
-    monkeypatch.setattr(logging.getLogger("program.copying"), "filters", [change_level])
-    with handled_by(LikeGooglesHandler(google_level)):
-        await sync_with_invalid_objects(1, Quarantine(logger="program.copying"))
-    level = copy_level if sys.version_info >= (3, 12) else logging.ERROR
-    assert [(one.levelno, hasattr(one, "resource")) for one in caplog.records] == [(level, level < google_level)]
+    before, first, second, filtered = Keeping(), LikeGooglesHandler(), LikeGooglesHandler(), []
+    first.addFilter(lambda record: filtered.append(record) or True)
+    with handled_by(before, "informer"), handled_by(first, "informer"), handled_by(second):
+        await run_troubled_operator()
+    assert before.records == filtered == caplog.records
+    assert (
+        [one.getMessage() for one in first.records] == [one.getMessage() for one in second.records] == caplog.messages
+    )
+    assert {one.resource for one in caplog.records if one.name == "informer.degraded"} == {str(WIDGETS)}
+    assert capsys.readouterr().err == ""
 
 
-@pytest.mark.parametrize("error", [KeyError("namespace"), AttributeError("resource")])
-def test_handlers_exception_is_not_caught(error):
-    """When the program's handler raises, it should pass the exception on, and not send the record a second time."""
-    handler = logging.Handler()
-    with patch.object(handler, "emit", side_effect=error) as emit, handled_by(handler), factory_setting("namespace"):
-        with pytest.raises(type(error)) as raised:
-            logging.getLogger("informer.degraded").error("text", extra={"namespace": "shop", "resource": "pods.v1"})
-    assert (raised.value, emit.call_count) == (error, 1)
+@pytest.mark.parametrize("method", ["handle", "filter", "emit"])
+async def test_line_of_a_broken_handler_goes_to_stderr(caplog, capsys, method):
+    """When a handler always raises, it should work on, serve the other handlers, and write each line to stderr."""
+
+    def raising(self, record):
+        fail()
+
+    broken = type("Broken", (Keeping,), {method: raising})()
+    with handled_by(broken, "informer"):
+        await run_troubled_operator()
+    errors = capsys.readouterr().err
+    assert errors.count("AttributeError: a bug in the logging setup") == len(caplog.records) > 0
+    assert "cannot be read and is withheld" in errors
+    assert broken.records == []
+
+
+async def test_broken_filter_of_a_logger_is_not_bypassed(caplog, capsys, monkeypatch):
+    """When a logger's filter raises, it should work on, and write the line to stderr instead of to the handlers."""
+    monkeypatch.setattr(logging.getLogger("informer.degraded"), "filters", [fail])
+    await sync_with_invalid_objects(1)
+    assert (caplog.records, capsys.readouterr().err.count("bad-00 cannot be read")) == ([], 1)
+
+
+async def test_broken_record_factory_loses_no_line(caplog):
+    """When the record factory raises, it should work on, and log a standard record with the library's fields."""
+    with patch("logging._logRecordFactory", fail):
+        await sync_with_invalid_objects(1)
+    assert [(one.object_name, one.filename) for one in caplog.records] == [("bad-00", "quarantine_log.py")]
+
+
+async def test_only_the_librarys_calls_of_a_shared_logger_are_guarded(capsys):
+    """When a quarantine has the program's logger and its handler raises, it should raise only in the program's calls."""
+    quarantine, broken = Quarantine(logger="program.shared"), Keeping()
+    with patch.object(broken, "emit", fail), handled_by(broken, "program.shared"), quarantine.subscribe(fail):
+        await sync_with_invalid_objects(1, quarantine)
+        with pytest.raises(AttributeError):
+            logging.getLogger("program.shared").error("text")
+    assert "a subscriber of the quarantine failed" in capsys.readouterr().err
+
+
+def test_report_on_stderr_omits_the_exception_that_was_being_handled(capsys):
+    """When the library logs inside an `except` block and the handler raises, it should not print that first exception."""
+    broken, secret = Keeping(), "hunter" + "2"
+    with patch.object(broken, "emit", fail), handled_by(broken, "informer"):
+        try:
+            int(secret)
+        except ValueError:
+            logging.getLogger("informer.api").error("text")
+    errors = capsys.readouterr().err
+    assert ("ERROR informer.api: 'text'" in errors, secret in errors) == (True, False)
