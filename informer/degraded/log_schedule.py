@@ -2,7 +2,8 @@
 
 An object has *news* if its quarantine or its termination has not been logged yet. Any other line is a reminder.
 
-1. `choose` serves terminating objects before all others. Each of the two groups has its own `_Queue`.
+1. `choose` serves terminating objects before all others, except that the news of another object precedes their
+   reminders (`_news_before_reminder`). Each of the two groups has its own `_Queue`.
 2. Within a group, news normally precedes reminders (`_Queue.news_first`).
 3. Once the limit is reached, the log is *behind* until nothing is due. A stream of short-lived invalid objects could then
    take every line, so news alternates with the object that has waited longest (`_Queue.alternating`).
@@ -70,7 +71,7 @@ class LogSchedule:
         for _ in range(count):
             if not (reminders or self._count_news()):
                 return
-            key = next(keys, None)
+            key = self._news_before_reminder(now) or next(keys, None)
             if key is None:  # a line is free, and nothing is due
                 self._is_behind = False
                 return
@@ -78,6 +79,17 @@ class LogSchedule:
             self._line_times.append(now)
             self._is_behind |= self._is_at_limit(now)
             yield key
+
+    def _news_before_reminder(self, now: float) -> str | None:
+        """Return the oldest news of the other objects, if the next line would be a reminder of a terminating one."""
+        terminating, others = self._queues[True], self._queues[False]
+        if terminating.news or not others.news or not terminating.has_due(now):
+            return None
+        if self._is_behind:  # a stream of news must leave every second line to the terminating objects
+            if terminating.oldest_was_skipped:
+                return None
+            terminating.oldest_was_skipped = True
+        return next(key for key in others.due_at if key in others.news)
 
     def holds_back_news(self, now: float) -> bool:
         """Return whether an object has news that the limit keeps out of the log."""
@@ -101,7 +113,7 @@ class _Queue:
         due_at: The earliest time for each object's next line. The keys are in the order in which the objects began to
             wait, which is at their previous line, or when they joined the group.
         news: The keys whose line is due `AT_ONCE`.
-        oldest_was_skipped: Whether the previous line of `alternating` bypassed the object that had waited longest.
+        oldest_was_skipped: Whether the previous line, while the log was behind, bypassed the object that had waited longest.
     """
 
     due_at: dict[str, float] = field(factory=dict)
@@ -116,6 +128,9 @@ class _Queue:
     def remove(self, key: str) -> None:
         self.due_at.pop(key, None)
         self.news.discard(key)
+
+    def has_due(self, now: float) -> bool:
+        return any(time <= now for time in self.due_at.values())
 
     def news_first(self, due_by: float, count: int) -> Iterator[str]:
         """Yield up to `count` keys that are due by the given time: all news, and then the most overdue reminders."""

@@ -67,7 +67,8 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             often. While a watch is open, an object that stays invalid is named at least every 2 + n / 50 intervals, where
             n counts the objects that stay invalid for a whole interval. By default, that is 900 s for 50 such objects,
             beside any number that are invalid for less than 300 s. Terminating objects go first, so each line about one
-            of them can delay the other objects by a further hundredth of the interval.
+            of them can delay the other objects by a further fiftieth of the interval. An object's first line precedes
+            their reminders.
         max_entries: If more objects than this are quarantined at the end of a complete list, that list fails with
             `TooManyBadObjectsError`. None means no limit.
         max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. It includes outdated

@@ -76,10 +76,9 @@ def test_wrapper_forwards_the_optional_selects_method():
     method, and return None if the inner ListerWatcher lacks that method.
     """
     source = Scripted()
-    wrapper = DegradedListerWatcher(source, checks=CHECKS)
-    assert wrapper.selects("shop", {}) is None
+    assert DegradedListerWatcher(source, checks=CHECKS).selects("shop", {}) is None
     source.selects = lambda *_: False
-    assert wrapper.selects("shop", {}) is False
+    assert DegradedListerWatcher(source, checks=CHECKS).selects("shop", {}) is False
 
 
 @pytest.mark.parametrize(("keys", "ending"), [(100, "namespace/name)"), (101, "; and 1 more")])

@@ -159,6 +159,19 @@ async def test_new_object_does_not_flush_the_reminders_of_terminating_ones():
     assert (log.times("young"), log.times("younger")) == ([310], [320])
 
 
+@pytest.mark.parametrize("count", [100, 150, 500])
+async def test_first_line_precedes_the_reminders_of_terminating_objects(count):
+    """When objects turn invalid while terminating ones take every line, it should name each before any reminder."""
+    news = [Change(time, f"young-{time}", "invalid") for time in (2000, 2500, 3000)]
+    log = await play([*lasting(count, state="terminating"), *news], 3400)
+    for change in news:
+        assert next(line[1:] for line in log.lines if line[0] > change.time or line[1] == change.name) == (
+            change.name,
+            "first",
+        )
+    assert_within_the_limits(log)
+
+
 async def test_changing_object_keeps_its_place():
     """When a lasting object is updated every few seconds beside a stream, it should still be named every 900 s."""
     updates = [Change(time, "web", "invalid") for time in range(200, 1500, 10)]
