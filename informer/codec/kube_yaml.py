@@ -17,6 +17,7 @@ import json
 import math
 import re
 import struct
+import unicodedata
 from collections.abc import Container, Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -50,6 +51,9 @@ _JSON_START: Final = re.compile(r"[ \t\r\n]*(?=\{)")
 # start of each document.
 _SEPARATOR: Final = re.compile(r"^---[^\S\r\n]*(#.*)?\r*\n\ufeff?", re.MULTILINE)
 _GLUED_SEPARATOR: Final = re.compile(r"^---[^ \t\r\n]", re.MULTILINE)
+_ODD_SPACE: Final = re.compile(r"[\u00a0\u2000-\u200b\u202f\u205f\u3000]")
+_INDENTATION: Final = re.compile(r"[- ]{0,1000}")  # bounded, because every scalar of a line may be tested
+_DASH_OR_KEY: Final = re.compile(r"[-./\w]+:|-")
 _BASE64: Final = re.compile(r"([\w+/]{4})*+([\w+/]{2}==|[\w+/]{3}=)?", re.ASCII)
 # The parts of a message in which PyYAML's pure Python parser quotes the file. Its C parser never does.
 _QUOTATION: Final = re.compile(r""", but found .*|(?:(?<=character)|(?<=handle)) ['"].*['"]| 0x\w+""")
@@ -90,7 +94,7 @@ def _documents(data: bytes | str, text_keys: Container[str]) -> Iterator[Any]:
             return
     import yaml  # noqa: PLC0415
 
-    events: Iterator[Any] = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    events = _naming_odd_spaces(yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)), text)
     try:
         # Each builder consumes the events of one document from the shared stream.
         for root in (event for event in events if isinstance(event, yaml.NodeEvent)):
@@ -102,9 +106,9 @@ def _documents(data: bytes | str, text_keys: Container[str]) -> Iterator[Any]:
             if document is not None:
                 yield document
     except yaml.MarkedYAMLError as error:
-        raise _error(error.problem_mark, error.problem) from None
+        raise _syntax_error(error) from None
     except yaml.YAMLError:
-        raise ValueError("control characters are not allowed in YAML") from None
+        raise _control_character(text) from None
 
 
 def load_stream(data: bytes | str) -> Iterator[Document]:
@@ -161,10 +165,16 @@ def dump(*documents: Any) -> str:
 
 
 def _text(data: bytes | str) -> str:
+    """Decode a file. Raise a `ValueError` that has the position of an invalid byte, and no reference to the content."""
     if isinstance(data, str):
         return data
-    utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes UTF-16.
-    return data.decode("utf-16" if utf16 else "utf-8", errors="replace")
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes UTF-16.
+    encoding = "UTF-16" if is_utf16 else "UTF-8"
+    try:
+        return data.decode(encoding)
+    except UnicodeDecodeError as error:
+        valid = data[: error.start].decode(encoding).removeprefix("\ufeff")
+    raise _error(_mark(valid, len(valid)), f"the text is not valid {encoding}; save the file as UTF-8")
 
 
 def _json_documents(text: str) -> Iterator[Any]:
@@ -180,25 +190,93 @@ def _events(text: str) -> Iterator[Any]:
     import yaml  # noqa: PLC0415
 
     # PyYAML makes the same check, but its error has no line number.
-    if forbidden := yaml.reader.Reader.NON_PRINTABLE.search(text):
-        lines = text[: forbidden.start()].split("\n")
-        raise ValueError(f"line {len(lines)}, column {len(lines[-1]) + 1}: control characters are not allowed in YAML")
+    if yaml.reader.Reader.NON_PRINTABLE.search(text):
+        raise _control_character(text)
     parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)
     try:
-        yield from iter(parser.get_event, None)
+        yield from _naming_odd_spaces(iter(parser.get_event, None), text)
     except yaml.MarkedYAMLError as error:
-        problem = _QUOTATION.sub("", str(error.problem))
-        if "cannot start any token" in problem:
-            problem += "; indent with spaces instead of tabs, and quote a value that starts with punctuation"
-        # The cause may be on an earlier line. For example, an unclosed quote is noticed at the end of the document.
-        if error.context_mark and error.problem_mark and error.context_mark.line < error.problem_mark.line:
-            problem += f" ({error.context} that starts on line {error.context_mark.line + 1})"
-        failure = _error(error.problem_mark, problem)
+        failure = _syntax_error(error)
     except (ValueError, OverflowError):  # The pure Python parser passes an escape such as \UFFFFFFFF to chr().
         failure = _error(parser.get_mark(), "found a number that is out of range")
     else:
         return
     raise failure  # Inside the `except` block, even `from None` would keep the parser's error as `__context__`.
+
+
+def _syntax_error(error: Any) -> ValueError:
+    """Convert the parser's error into one that has the position and the likely cause, and quotes nothing."""
+    problem = _QUOTATION.sub("", str(error.problem))
+    if "cannot start any token" in problem:
+        problem += "; indent with spaces instead of tabs, and quote a value that starts with punctuation"
+    # The cause may be on an earlier line. For example, an unclosed quote is noticed at the end of the document.
+    if error.context_mark and error.problem_mark and error.context_mark.line < error.problem_mark.line:
+        problem += f" ({error.context} that starts on line {error.context_mark.line + 1})"
+    return _error(error.problem_mark, problem)
+
+
+def _naming_odd_spaces(events: Iterator[Any], text: str) -> Iterator[Any]:
+    """Pass on the parser's events, but raise a parser error for a character that only looks like a space.
+
+    Text from a web page or a chat is often indented with no-break spaces. To YAML they are letters, so it either reads
+    them as the start of a key at another level, or fails with an error that does not mention them.
+    """
+    import yaml  # noqa: PLC0415
+
+    if not _ODD_SPACE.search(text):
+        yield from events
+        return
+    parsed = 0
+    try:
+        for event in events:
+            found = _odd_space_as_syntax(event, text) if isinstance(event, yaml.ScalarEvent) else None
+            if found:
+                break
+            parsed = event.end_mark.index
+            yield event
+        else:
+            return
+    except yaml.MarkedYAMLError as error:
+        found = error.problem_mark and _odd_space_behind(error.problem_mark, text, parsed)
+        if not found:
+            raise
+    index = found.start()
+    name = unicodedata.name(text[index]).lower()
+    problem = f"YAML does not read the {name} (U+{ord(text[index]):04X}) as a space; replace it with an ordinary space"
+    raise yaml.MarkedYAMLError(problem=problem, problem_mark=_mark(text, index))
+
+
+def _odd_space_as_syntax(scalar: Any, text: str) -> re.Match[str] | None:
+    """Find an odd space that starts a line, or follows its dash or its key, and has thus become part of a scalar."""
+    start = scalar.start_mark
+    if scalar.style or not scalar.value or not _INDENTATION.fullmatch(text, start.index - start.column, start.index):
+        return None
+    syntax = _DASH_OR_KEY.match(text, start.index)
+    return _ODD_SPACE.match(text, syntax.end() if syntax else start.index)
+
+
+def _odd_space_behind(problem: Any, text: str, parsed: int) -> re.Match[str] | None:
+    """Find an odd space between the last event and a syntax error, or else in the indentation of the error's line."""
+    if found := _ODD_SPACE.search(text, parsed, problem.index + 1):
+        return found
+    indentation = _INDENTATION.match(text, problem.index - problem.column)
+    return _ODD_SPACE.match(text, indentation.end()) if indentation else None
+
+
+def _control_character(text: str) -> ValueError:
+    """Return the error for the first character that YAML does not allow."""
+    import yaml  # noqa: PLC0415
+
+    found = yaml.reader.Reader.NON_PRINTABLE.search(text)
+    hint = "; if the file is UTF-16, save it as UTF-8" if found and found[0] == "\0" else ""
+    return _error(_mark(text, found.start() if found else 0), f"control characters are not allowed in YAML{hint}")
+
+
+def _mark(text: str, index: int) -> Any:
+    """Return the position of a character, in the form that the parser reports."""
+    import yaml  # noqa: PLC0415
+
+    return yaml.Mark("", index, text.count("\n", 0, index), index - text.rfind("\n", 0, index) - 1, None, 0)
 
 
 @define

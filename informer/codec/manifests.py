@@ -32,13 +32,14 @@ def load_manifests(text: str | bytes) -> list[dict[str, Any]]:
 
     The parser, libyaml, rejects two forms that kubectl accepts: a backslash before an apostrophe in a double-quoted
     string, and an unquoted item that ends with a colon, as in `[ls, remote:, -v]`. Remove the backslash, or quote the
-    item.
+    item. This function also rejects two mistakes that kubectl lets pass: a byte that is invalid in the file's encoding,
+    and a no-break space in a line's indentation or after its key.
 
     Parsing blocks, so in a coroutine pass a large file to `asyncio.to_thread`.
 
     Args:
         text: The content of a file, which may have several documents. Bytes must be UTF-8, or UTF-16 with a byte order
-            mark. As in kubectl, an invalid byte becomes the replacement character U+FFFD.
+            mark.
 
     Returns:
         The objects in the order of the file. They share no dict or list, even if the file uses aliases, so you can

@@ -119,6 +119,41 @@ def test_error_gives_the_position_without_the_content(case: str) -> None:
     assert "@" not in str(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (f"{YAML}city: Zürich hunter2".encode("latin-1"), "line 3, column 8: the text is not valid UTF-8"),
+        ('{"city": "Zürich hunter2"}'.encode("cp1252"), "line 1, column 12: the text is not valid UTF-8"),
+        (f"{YAML}a: hunter2".encode("utf-16")[:-1], "line 3, column 10: the text is not valid UTF-16"),
+        (f"{YAML}a: hunter2".encode("utf-16-le"), "line 1, column 2: control characters .* if the file is UTF-16"),
+        (f"{YAML}spec:\n\xa0\xa0a: hunter2", r"line 4, column 1: .* no-break space \(U\+00A0\)"),
+        (f"{YAML}spec:\n  a: hunter2\n   \xa0b: c", "line 5, column 4: .* no-break space"),
+        (f"{YAML}spec:\n- a: hunter2\n- \xa0b: c", "line 5, column 3: .* no-break space"),
+        (f"{YAML}spec:\n\xa0 - hunter2\n", "line 4, column 1: .* no-break space"),
+        (f"{YAML}a:\xa0hunter2\nb: c\n", "line 3, column 3: .* no-break space"),
+        ("kind:\xa0hunter2\napiVersion:\xa0v1\n", "line 1, column 6: .* no-break space"),
+        (f"{YAML}spec:\n- name:\xa0hunter2\n", "line 4, column 8: .* no-break space"),
+        (f"{YAML}spec:\n  -\xa0hunter2\n", "line 4, column 4: .* no-break space"),
+        (f"{YAML}spec:\n\u3000a: hunter2", "line 4, column 1: .* ideographic space"),
+        (f'{JSON[:-1]},\n\xa0\xa0"spec": "hunter2"}}', "line 2, column 1: .* no-break space"),
+        (f"{YAML}a: é\xa0hunter2\nb: [}}", "line 4, column 5: (did not find|expected the node)"),
+    ],
+)
+def test_misencoded_file_is_refused_with_its_cause(content: bytes | str, message: str) -> None:
+    """When a file has an invalid byte, or is indented with characters that only look like spaces, it should raise an
+    error that names the cause and the place, and has no reference to the content.
+    """
+    with pytest.raises(ValueError, match=f"^{message}") as raised:
+        load_manifests(content)
+    assert (raised.value.__context__, "hunter2" in str(raised.value)) == (None, False)
+
+
+def test_no_break_space_in_a_value_is_kept() -> None:
+    """When a value contains or starts with a no-break space, it should be returned unchanged."""
+    text = f'{YAML}spec:\n  a: 10\xa0km\n  b: \xa0x\n  c: |\n    \xa0y\n  d:\n  - "\xa0z"\n'
+    assert load_manifests(text)[0]["spec"] == {"a": "10\xa0km", "b": "\xa0x", "c": "\xa0y\n", "d": ["\xa0z"]}
+
+
 def test_lone_surrogate_is_reported_by_position() -> None:
     """When a manifest contains a lone Unicode surrogate, `load_manifests` should report the line and column instead of
     raising UnicodeEncodeError, which would hold the whole manifest.

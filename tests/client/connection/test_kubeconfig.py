@@ -172,7 +172,9 @@ BROKEN_FILES = [
     ("kind: Secret", "its kind is not Config"),
     ("a: {token: s3cret, x: [}", "line 1"),
     ("a: *s3cret", "is not YAML"),
-    ("a: s3cret\n\0", "is not YAML"),
+    ("a: s3cret\n\0", "line 2, column 1: control characters"),
+    ("a: b\nusers: [s3cret\xfc]", "line 2, column 15: the text is not valid UTF-8"),
+    ("users:\n- name: s3cret\n\xc2\xa0\xc2\xa0user: {}", "line 3, column 1: YAML does not read the no-break space"),
     ("a: !!bool s3cret", "is not YAML"),
     ("{contexts: [{name: a, context: s3cret}], current-context: a}", "config: expected object, got str"),
     ("contexts: s3cret", "contexts: expected array, got str"),
@@ -195,7 +197,7 @@ async def test_malformed_file_is_named_in_the_error(tmp_path: Path, content: str
     assert str(tmp_path / "config") in text
 
 
-BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
+BROKEN_FIELDS: list[tuple[str, dict[str, Any], str]] = [
     ("cluster", {"server": None}, "server is not set"),
     ("cluster", {"server": "localhost:1"}, "server is not an http or https address"),
     ("cluster", {"server": "https://me:s3cret@localhost:port"}, "server is not"),
