@@ -274,6 +274,8 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
             whole.error("--print-rules requires at least one --check, from which it generates the rules")
         if options.output == "table":
             options.output = "yaml"
+    if getattr(options, "crd_file", None) == "":
+        whole.error("--crd-file must not be empty; pass the path of a CRD, or check that your shell variable is set")
     if getattr(options, "namespace", None) == "":
         whole.error("-n must not be empty; pass the name of a namespace, or use -A for all namespaces")
     try:

@@ -76,6 +76,17 @@ def test_forbidden_list_raises_instead_of_reading_as_empty(server, factory):
         pods.lister.list()
 
 
+def test_reads_raise_where_objects_only_look_absent(server, factory):
+    """When a read is outside the watched namespace, or needs a complete cache while watching is forbidden, it should raise."""
+    server.forbid(PODS, "watch")
+    pods = factory.informer(PODS, namespace="shop")
+    eventually(lambda: pods.health.synced and pods.health.state == "failing")
+    with pytest.raises(informer.NotFollowedError):
+        pods.lister.get("bank/web", None)
+    with pytest.raises(informer.IncompleteError, match="403"):
+        pods.lister.list(require_complete=True)
+
+
 @pytest.mark.parametrize("of_factory", [True, False])
 def test_wait_for_sync_raises_when_the_factory_is_stopped(server, factory, monkeypatch, of_factory):
     """When the factory is stopped during `wait_for_sync`, the SyncError should say that the factory was stopped."""

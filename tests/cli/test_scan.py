@@ -414,6 +414,8 @@ async def test_failed_list_is_a_one_line_error(
         (("scan", "nodepools", "--check", "duration:spec..a"), "not a valid field path"),
         (("scan", "nodepools", "-A", "-n", "a"), "not allowed with"),
         (("scan", "nodepools", "-n", ""), "-n must not be empty"),
+        (("scan", "nodepools", "--crd-file", ""), "--crd-file must not be empty"),
+        (("watch", "nodepools", "--crd-file", ""), "--crd-file must not be empty"),
         (
             ("scan", "nodepools", "-n", "def*"),
             "must be the name of one namespace, not 'def*'; use -A for all namespaces",

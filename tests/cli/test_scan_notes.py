@@ -50,14 +50,6 @@ async def test_required_key_of_an_absent_map(server, cli, name):
     assert (again.code, again.err) == (1, "")
 
 
-async def test_empty_crd_file(server, cli):
-    """When `--crd-file` is an empty string, it should be ignored with a note."""
-    server.create(NODEPOOLS, pool("a"))
-    found = await cli(*SCAN, *CHECK, "--crd-file", "")
-    assert found.code == 0
-    assert "--crd-file was ignored" in found.err
-
-
 @pytest.mark.parametrize(
     ("in_file", "installed", "note"),
     [

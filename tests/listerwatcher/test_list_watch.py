@@ -528,16 +528,23 @@ async def test_selectors_match_integer_labels(value: int, text: str) -> None:
         assert {entry.name for entry in hosts.lister.withheld(label_selector=selector)} == {"invalid", "unencodable"}
 
 
-@pytest.mark.parametrize(("value", "warnings"), [(1.5, 1), (False, 1), (None, 0)])
-async def test_label_of_another_type_is_ignored(value: object, warnings: int, caplog) -> None:
-    """When a label's value is a float, a boolean or None, it should be ignored, with one warning except for None."""
-    rows = [host("a"), host("b")]
-    for row in rows:
-        row["metadata"]["labels"] = {"site": "x", "rack": value}
-    async with SharedInformer(scripted(*rows)) as hosts:
+@pytest.mark.parametrize(
+    ("value", "matching", "others"),
+    [
+        (True, ["protected=true", "protected"], ["protected!=true", "protected notin (true)", "!protected"]),
+        (False, ["protected=false", "protected!=true"], ["protected=true", "!protected"]),
+        (1.5, ["protected=1.5"], ["protected!=1.5"]),
+        (["a"], ["protected"], ["!protected", "protected=a"]),
+        (None, ["!protected", "protected!=true"], ["protected", "protected=null"]),
+    ],
+)
+async def test_selectors_see_the_json_of_a_label(value: object, matching: list[str], others: list[str]) -> None:
+    """When a label's value is not a string, it should match selectors as its JSON does, and None should be no label."""
+    row = host("a")
+    row["metadata"]["labels"] = {"site": "x", "protected": value}
+    async with SharedInformer(scripted(row)) as hosts:
         await hosts.wait_for_sync()
-        assert [row.metadata.labels for row in hosts.lister.list(label_selector="!rack")] == [{"site": "x"}] * 2
-    assert caplog.text.count("ignore the label") == caplog.text.count("the label 'rack' of a,") == warnings
+        assert [one for one in matching + others if hosts.lister.list(label_selector=one)] == matching
 
 
 async def test_unencodable_row_with_a_known_bad_key_has_no_last_valid_state() -> None:
