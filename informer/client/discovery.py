@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from attrs import define, field, frozen
@@ -32,6 +32,7 @@ class Kind:
     singular: str = ""
     short_names: tuple[str, ...] = ()
     verbs: frozenset[str] = frozenset()
+    has_status: bool = False
 
     def is_called(self, name: str) -> bool:
         """Return whether a lower-case name is this resource's plural, singular or kind."""
@@ -73,7 +74,8 @@ class Discovery:
         found = await self._find(f"{_root(group)}/{version}")
         entries = [entry for entry in _objects(found, "resources") if _text(entry, "name")]
         # Names with a slash are subresources.
-        return [_kind(group, version, entry) for entry in entries if "/" not in entry["name"]]
+        names = {entry["name"] for entry in entries}
+        return [_kind(group, version, entry, names) for entry in entries if "/" not in entry["name"]]
 
     async def versions(self, group: str) -> Sequence[str]:
         """Return the versions of a group, with the preferred one first. The result is empty for an unknown group.
@@ -159,7 +161,7 @@ def _root(group: str) -> str:
     return f"/apis/{group}" if group else "/api"
 
 
-def _kind(group: str, version: str, entry: Mapping[str, Any]) -> Kind:
+def _kind(group: str, version: str, entry: Mapping[str, Any], names: Collection[str]) -> Kind:
     return Kind(
         group,
         version,
@@ -169,6 +171,7 @@ def _kind(group: str, version: str, entry: Mapping[str, Any]) -> Kind:
         _text(entry, "singularName"),
         tuple(_texts(entry, "shortNames")),
         frozenset(_texts(entry, "verbs")),
+        has_status=f"{entry['name']}/status" in names,
     )
 
 

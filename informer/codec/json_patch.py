@@ -14,7 +14,6 @@ value fails if the client has escaped a character differently. Here, `test` comp
 
 from __future__ import annotations
 
-import copy
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -42,7 +41,7 @@ def json_patch(target: Any, operations: Sequence[Operation]) -> Any:
     Raises:
         PatchError: An operation failed. The message says which one, and why.
     """
-    document = copy.deepcopy(target)
+    document = _deep_copy(target)
     copier = _Copier()
     for number, operation in enumerate(operations):
         try:
@@ -58,6 +57,10 @@ def steps_of(pointer: object) -> Steps:
     if not isinstance(pointer, str) or (pointer and "/" not in pointer):
         raise PatchError("a path must be a string that begins with /")
     return tuple(step.replace("~1", "/").replace("~0", "~") for step in pointer.split("/")[1:])
+
+
+def _deep_copy(value: Any) -> Any:
+    return json.loads(json.dumps(value))  # `copy.deepcopy` exceeds the recursion limit at 500 levels
 
 
 class _Copier:
@@ -90,7 +93,7 @@ def _size_in_go(text: str) -> int:
 def _apply(document: Any, operation: Operation, copier: _Copier) -> Any:
     """Perform one operation in place, and return the document, which is a new one if all of it was replaced."""
     path = steps_of(operation.get("path"))
-    value = copy.deepcopy(operation.get("value"))
+    value = _deep_copy(operation.get("value"))
     match operation.get("op"):
         case "add":
             _add(document, path, value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from informer.models.classes import named_keys
@@ -57,3 +57,21 @@ class EncodedInstance(dict[str, Any]):
             # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
             spellings -= named_keys(type(self.instance))
         return nearest_first(key, spellings)
+
+
+def instances_in(encoded: Any) -> Iterator[EncodedInstance]:
+    """Yield each instance in an encoded value, at any depth."""
+    pending = [encoded]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, EncodedInstance):
+            yield value
+        if isinstance(value, dict):
+            pending += value.values()
+        elif isinstance(value, list):
+            pending += value
+
+
+def has_instances(encoded: Any) -> bool:
+    """Return whether an encoded value is an instance or contains one."""
+    return next(instances_in(encoded), None) is not None

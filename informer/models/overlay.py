@@ -4,7 +4,7 @@ This is the three-way comparison of `write_back`, without its doubts: `written` 
 difference between the two is meant. The result is the whole object.
 
 1. An instance is compared with the stored value that it was read from, wherever it has been moved (`_origins`). A copy
-   is compared with the value in its place, or with the list item that it continues (`_pair_copies`).
+   is compared with the value in its place, or with the list item that it continues (`continued_items`).
 2. An unchanged value stays as it is stored, in the server's format and without the model's defaults (`_is_same`).
 3. In a changed object, only the changed fields are set or removed, so undeclared fields stay (`_changed_object`).
 4. An object without a stored counterpart is written in full (`_new_object`).
@@ -21,11 +21,10 @@ from attrs import Factory, frozen
 from informer.codec.json_equality import canonical_json, same_json
 from informer.core.problems import Path, path_text
 from informer.models import write_back
-from informer.models.encoded import EncodedInstance
-from informer.models.list_items import have_names, pair_items, pair_with_stored
-from informer.models.write_back import Position, key_in
-
-_MAX_FIELDS_NAMED = 10
+from informer.models.encoded import EncodedInstance, has_instances
+from informer.models.list_items import pair_with_stored
+from informer.models.position import Position, is_comparable, key_in, with_stored_map_keys
+from informer.models.undeclared_fields import continued_items
 
 
 @frozen
@@ -36,22 +35,19 @@ class Overlay:
         read: The instance as it was encoded before the change.
         stored: The JSON from which the instance was read.
         guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
-        warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
-        warn_of_inherited: Is called with the path of a list and the undeclared fields that an item gets by a guess.
     """
 
     read: dict[str, Any]
     stored: dict[str, Any]
     guess: Callable[[EncodedInstance, str, Path], str]
-    warn_of_lost: Callable[[Path, str], None]
-    warn_of_inherited: Callable[[Path, str], None]
     _origins: dict[int, tuple[Any, Any]] = Factory(lambda self: _origins(self.read, self.stored), takes_self=True)
 
     def result(self, written: dict[str, Any]) -> dict[str, Any]:
         """Return the stored object with the differences between `read` and `written`, as plain JSON values.
 
         Raises:
-            ValueError: A list has changed, and writing it would drop stored items that the model does not show.
+            ValueError: A list has changed, and writing it would drop stored items that the model does not show, or only
+                a guess could tell which undeclared fields belong to an item.
         """
         return self._changed_object(Position((), written, self.read, self.stored))
 
@@ -60,12 +56,14 @@ class Overlay:
             at = Position(at.path, at.written, *origin)
         if at.stored is not None and _is_same(at.written, at.read):
             return at.stored
+        if at.stored is None and not has_instances(at.written):
+            return at.written  # plain JSON needs no walk, however deeply it is nested
         if isinstance(at.written, list):
             return self._list(at)
         if not isinstance(at.written, dict):
             return write_back.micro_time(at.written) if write_back.is_micro_time(at.stored) else at.written
-        if write_back.is_comparable(at):
-            return self._changed_object(write_back.with_stored_map_keys(at))
+        if is_comparable(at):
+            return self._changed_object(with_stored_map_keys(at))
         return self._new_object(at)
 
     def _origin_of(self, value: Any) -> tuple[Any, Any] | None:
@@ -106,64 +104,11 @@ class Overlay:
                     f"the model leaves out or rewrites items of {path_text(at.path)}, so this edit would lose them;"
                     " edit that list without model="
                 )
-        copied_from = self._pair_copies(at, old)
+        copied_from = continued_items(at, old, self._origin_of)
         return [
             self._value(Position((*at.path, n), item, *copied_from.get(n, (None, None))))
             for n, item in enumerate(at.written)
         ]
-
-    def _pair_copies(self, at: Position, old: Sequence[tuple[Any, Any]]) -> dict[int, tuple[Any, Any]]:
-        """Return the old item that each item without an origin continues, by index. Warn if that may be wrong."""
-        as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := self._origin_of(item))}
-        # An item with an origin takes part as it was read. It then claims its own old item, however much it has changed.
-        items = [as_read.get(n, item) for n, item in enumerate(at.written)]
-        old_items = [read for read, _ in old]
-        pairs = pair_items(items, old_items)
-        continued = {*map(id, as_read.values())}
-        copied_from = {n: old[m] for n, m in pairs.items() if n not in as_read and id(old[m][0]) not in continued}
-
-        if not have_names(items, old_items):
-            # A changed copy needs the undeclared fields and a new item must not get them, but the two look the same.
-            guesses = [(items[n], *pair) for n, pair in copied_from.items() if not same_json(items[n], pair[0])]
-            if inherited := {name for guess in guesses for name in self._inherited_fields(*guess)}:
-                self.warn_of_inherited(at.path, ", ".join(sorted(inherited)[:_MAX_FIELDS_NAMED]))
-
-        new_items = [item for n, item in enumerate(at.written) if n not in as_read and n not in copied_from]
-        continued.update(id(read) for read, _ in copied_from.values())
-        removed = [pair for pair in old if id(pair[0]) not in continued]
-        if new_items and (lost := _lost_fields(removed, new_items)):
-            self.warn_of_lost(at.path, lost)
-        return copied_from
-
-    def _inherited_fields(self, written: Any, read: Any, stored: Any) -> Iterator[str]:
-        """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
-        if all(isinstance(value, list) for value in (written, read, stored)):
-            old = pair_with_stored(read, stored)
-            for n, m in pair_items(written, read).items():
-                yield from self._inherited_fields(written[n], *old[m])
-        if not isinstance(written, dict) or self._origin_of(written):
-            return
-        at = Position((), written, read, stored)
-        if not write_back.is_comparable(at):
-            return  # it is written as a new object
-        _, written, read, _ = write_back.with_stored_map_keys(at)
-        declared = {key_in(read, stored, key) for key in read}
-        if isinstance(read, EncodedInstance):
-            declared.update(read.left_out)
-        yield from stored.keys() - declared - written.keys()
-        for key, value in written.items():
-            inner = self._inherited_fields(value, read.get(key), stored.get(key_in(written, stored, key)))
-            yield from (f"{key}.{name}" for name in inner)
-
-
-def _lost_fields(removed: Sequence[tuple[Any, Any]], new_items: Sequence[Any]) -> str:
-    """Name the undeclared fields of the removed items, if a new item may be one of them under another name."""
-    if any(isinstance(item, EncodedInstance) for item in new_items):
-        return write_back.lost_fields(removed)
-    # Replacing an instance with a dict is deliberate. But a `TypedDict` is read as a dict, which has no origin.
-    return write_back.lost_fields(
-        (EncodedInstance(read, read), stored) for read, stored in removed if type(read) is dict
-    )
 
 
 def _origins(read: Any, stored: Any) -> dict[int, tuple[Any, Any]]:
@@ -175,6 +120,8 @@ def _origins(read: Any, stored: Any) -> dict[int, tuple[Any, Any]]:
 
 
 def _instances(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance, Any]]:
+    if not has_instances(read):
+        return
     if isinstance(read, list) and isinstance(stored, list):
         for pair in pair_with_stored(read, stored):
             yield from _instances(*pair)
@@ -182,11 +129,12 @@ def _instances(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance, Any]]:
         if isinstance(read, EncodedInstance):
             yield read, stored
         for key, value in read.items():
-            if isinstance(value, dict | list):
-                yield from _instances(value, stored.get(key_in(read, stored, key)))
+            yield from _instances(value, stored.get(key_in(read, stored, key)))
 
 
 def _is_same(written: Any, read: Any) -> bool:
+    if not has_instances(written):
+        return same_json(written, read)
     if isinstance(written, dict) and isinstance(read, dict):
         return written.keys() == read.keys() and all(_is_same_field(written, read, key) for key in written)
     if isinstance(written, list) and isinstance(read, list):

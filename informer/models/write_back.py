@@ -13,30 +13,31 @@ From that it follows:
 1. If `written` equals `read`, the caller has not changed the value. It is either left out or sent as the server has it,
    depending on the `WriteMode` (`_object`, `_value`).
 2. A field that is in `stored` but not in `read` is not declared by the model. A write replaces a list as a whole, so
-   such fields are copied into the list's items (`_list`, with `list_items` to pair the items).
+   such fields are copied into the list's items (`_list`, with `undeclared_fields` to pair the items).
 3. A default that the caller never set must not overwrite or remove a stored value (`_omitted_defaults`).
 4. A field is written under the key that the stored object uses for it (`key_in`).
+5. If an instance has another class of a union than `read`, the fields of the old class must go (`switched`).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import Enum, auto
-from typing import Any, NamedTuple
+from typing import Any
 
 from attrs import Factory, frozen
 
 from informer.codec.json_equality import same_json
 from informer.core.problems import Path
-from informer.models import leaves
 from informer.models.encoded import EncodedInstance
-from informer.models.list_items import pair_items, pair_with_stored
+from informer.models.list_items import pair_with_stored
+from informer.models.position import Position, has_class_of, is_comparable, key_in, undeclared, with_stored_map_keys
+from informer.models.undeclared_fields import continued_items, reject_replaced_items
 
 UNKNOWN: Any = object()
 """Takes the place of a `stored` value that is not known, whereas None means that the server has no value."""
 
-_MAX_LOST_FIELDS_NAMED = 10
 _TIMESTAMP = re.compile(
     r"(?P<seconds>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(?P<fraction>\d{1,6}))?(?P<zone>Z|[+-]\d\d:\d\d)"
 )
@@ -55,15 +56,6 @@ class WriteMode(Enum):
     """Inside a list, which is replaced as a whole. They are sent as in an apply, and so are undeclared fields."""
 
 
-class Position(NamedTuple):
-    """The three values at one path. `read` is None where there is nothing to compare with."""
-
-    path: Path
-    written: Any
-    read: Any
-    stored: Any
-
-
 @frozen
 class WriteBack:
     """Produces the body of one write.
@@ -71,21 +63,29 @@ class WriteBack:
     Attributes:
         was_read: The body's metadata was read from the object, so an empty value in it was emptied on purpose.
         guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
-        warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
+        is_in_model: Returns whether a class is part of a model of the resource.
+        replaces: The caller wants exactly the given values, so a list item that is not recognized counts as new.
         uncertain: The fields that a failed write may have changed. They are sent even if they look unchanged.
         is_callers_read: `stored` is known to be what the caller read, so the caller saw no field that it lacks.
         passed_on: Filled by `body` with the stored value of each unchanged field that `WriteMode.MERGE` sends.
+        switched: Filled by `body` with each position outside lists where an instance has another class than was read.
     """
 
     was_read: bool
     guess: Callable[[EncodedInstance, str, Path], str]
-    warn_of_lost: Callable[[Path, str], None]
+    is_in_model: Callable[[type], bool]
+    replaces: bool = False
     uncertain: Collection[Path] = ()
     is_callers_read: bool = False
     passed_on: dict[Path, Any] = Factory(dict)
+    switched: list[Position] = Factory(list)
 
     def body(self, written: dict[str, Any], read: Any, stored: Any, mode: WriteMode) -> dict[str, Any]:
-        """Return the body to send, as plain JSON values. `read` is None if no model has read the object."""
+        """Return the body to send, as plain JSON values. `read` is None if no model has read the object.
+
+        Raises:
+            ValueError: Only a guess could tell which undeclared fields belong to an item of a list.
+        """
         return self._object(Position((), written, read, stored), mode, compare=False)
 
     def _value(self, at: Position, mode: WriteMode, *, compare: bool) -> Any:
@@ -107,6 +107,8 @@ class WriteBack:
         return at.written
 
     def _object(self, at: Position, mode: WriteMode, *, compare: bool) -> dict[str, Any]:
+        if mode is not WriteMode.ITEM and self._is_switch(at):
+            return self._switched_object(at, mode)
         written = at.written
         stored = at.stored if isinstance(at.stored, dict) else {}
         read: Any = at.read if is_comparable(at) else None
@@ -119,7 +121,7 @@ class WriteBack:
         elif isinstance(written, EncodedInstance):
             compare = True
 
-        result = _undeclared(read, stored) if compare and mode is WriteMode.ITEM else {}
+        result = undeclared(read, stored) if compare and mode is WriteMode.ITEM else {}
         for key, value in written.items():
             if key in omitted:
                 continue
@@ -150,6 +152,22 @@ class WriteBack:
             result[sent_key] = self._value(field, mode, compare=compare)
         return result
 
+    def _switched_object(self, at: Position, mode: WriteMode) -> dict[str, Any]:
+        """Return the new class of a union with its own defaults. Nothing in it is passed on from the old class."""
+        self.switched.append(at)
+        result = self._object(at._replace(read=None, stored=None), mode, compare=False)
+        for path in [path for path in self.passed_on if path[: len(at.path)] == at.path]:
+            del self.passed_on[path]
+        return result
+
+    def _is_switch(self, at: Position) -> bool:
+        """Return whether a field holds another class of the model than the one that was read there."""
+        if not (at.path and isinstance(at.written, EncodedInstance) and isinstance(at.read, EncodedInstance)):
+            return False
+        if not isinstance(at.stored, dict) or has_class_of(at.written, at.read):
+            return False
+        return self.is_in_model(type(at.written.instance))  # any other class only lists some fields to set
+
     def _compare_with_default(self, part: Position, key: str, field: Position) -> Position:
         """In a part that the object lacks, count a field as passed on if it is None or the default that was read.
 
@@ -157,7 +175,7 @@ class WriteBack:
         """
         if not isinstance(part.written, EncodedInstance):
             return field
-        defaults = part.read if _has_class_of(part.written, part.read) else {}
+        defaults = part.read if has_class_of(part.written, part.read) else {}
         is_unchanged = _is_unchanged(part.written, defaults, key) if key in defaults else field.written is None
         if is_unchanged and not self._is_uncertain(field.path):
             self.passed_on[field.path] = None
@@ -198,62 +216,14 @@ class WriteBack:
     def _list(self, at: Position, mode: WriteMode, *, compare: bool) -> list[Any]:
         """Return the items to send, each compared with the stored item that it continues."""
         stored = at.stored if isinstance(at.stored, list) else []
-        old_items = pair_with_stored(at.read, stored) if isinstance(at.read, list) else []
-        old_index = pair_items(at.written, [read_item for read_item, _ in old_items])
-
-        result = []
-        has_new_instance = False
-        for n, item in enumerate(at.written):
-            if n in old_index:
-                read_item, stored_item = old_items[old_index[n]]
-            else:
-                read_item = stored_item = None
-                has_new_instance |= isinstance(item, EncodedInstance)
-            position = Position((*at.path, n), item, read_item, stored_item)
-            result.append(self._value(position, WriteMode.ITEM, compare=compare))
-
-        # Removing an item is deliberate, and so is replacing it with a dict. But a new instance may be an old item that
-        # was not recognized, and then that item's undeclared fields are lost.
-        if has_new_instance:
-            if at.read is None and mode in {WriteMode.CHANGES, WriteMode.MERGE}:
-                # The items' class is not part of a model, so nothing was copied from the stored items.
-                replaced = [(at.written[n], stored[m]) for n, m in pair_items(at.written, stored).items()]
-            else:
-                continued = {*old_index.values()}
-                replaced = [pair for m, pair in enumerate(old_items) if m not in continued]
-            if lost := lost_fields(replaced):
-                self.warn_of_lost(at.path, lost)
-        return result
-
-
-def lost_fields(replaced: Iterable[tuple[Any, Any]]) -> str:
-    """Name the undeclared fields of some list items, each given as its encoded instance and its stored value."""
-    lost = sorted({name for declared, stored in replaced for name in _undeclared_paths(declared, stored)})
-    return ", ".join(lost[:_MAX_LOST_FIELDS_NAMED])
-
-
-def with_stored_map_keys(at: Position) -> Position:
-    """Restore the stored form of a map's keys where a leaf type has reformatted them, such as `10m` to `10m0s`.
-
-    Otherwise a changed entry would be added beside the old one.
-    """
-    if isinstance(at.read, EncodedInstance) or not is_comparable(at):
-        return at  # only a map has such keys
-    reformatted = at.read.keys() - at.stored.keys()
-    if not reformatted:
-        return at
-    stored_keys = {
-        form: key
-        for key in at.stored
-        if key not in at.read and key not in at.written  # a dict that has the stored key means both keys literally
-        for form in leaves.canonical_forms(key)
-        if form in reformatted
-    }
-
-    def restored(entries: Mapping[str, Any]) -> dict[str, Any]:
-        return {stored_keys.get(key, key): value for key, value in entries.items()}
-
-    return at._replace(written=restored(at.written), read=restored(at.read))
+        continued = {}
+        if isinstance(at.read, list):
+            old = pair_with_stored(at.read, stored)
+            continued = continued_items(at, old, dicts_are_read=compare, replaces=self.replaces)
+        elif mode in {WriteMode.CHANGES, WriteMode.MERGE} and not self.replaces:
+            reject_replaced_items(at.path, at.written, stored)
+        items = (Position((*at.path, n), item, *continued.get(n, (None, None))) for n, item in enumerate(at.written))
+        return [self._value(item, WriteMode.ITEM, compare=compare) for item in items]
 
 
 def _can_send_stored(at: Position) -> bool:
@@ -265,20 +235,6 @@ def _can_send_stored(at: Position) -> bool:
     if at.read is None:
         return False  # the model has no value here, so a None from the caller is meant to remove the stored one
     return same_json(at.written, at.read)
-
-
-def is_comparable(at: Position) -> bool:
-    """Return whether `read` is an earlier state of the JSON object in `written`."""
-    if not isinstance(at.read, dict) or not isinstance(at.stored, dict):
-        return False
-    if not isinstance(at.written, EncodedInstance):
-        return True
-    # If the caller has switched to another class of a union, the fields of the old class say nothing about the new one.
-    return _has_class_of(at.written, at.read)
-
-
-def _has_class_of(written: EncodedInstance, read: Any) -> bool:
-    return isinstance(read, EncodedInstance) and isinstance(written.instance, type(read.instance))
 
 
 def _omitted_nulls_of_item(written: dict[str, Any], stored: Mapping[str, Any], *, has_counterpart: bool) -> set[str]:
@@ -311,32 +267,11 @@ def _sets_default_explicitly(written: dict[str, Any], read: dict[str, Any], key:
     return any(_sets_default_explicitly(value, read[key], inner_key) for inner_key in value)
 
 
-def key_in(encoded: dict[str, Any], stored: Mapping[str, Any], key: str) -> str | None:
-    """Return the key under which `stored` has the field `key` of `encoded`, or None if it lacks that field."""
-    if isinstance(encoded, EncodedInstance):
-        return encoded.key_in(stored, key)
-    return key if key in stored else None
-
-
 def _key_in_read(read: dict[str, Any], stored: Mapping[str, Any], key: str) -> str:
     """Return the key under which `read` has a field that the caller's dict spells as the stored object does."""
     if key in read:
         return key
     return next((candidate for candidate in read if key_in(read, stored, candidate) == key), key)
-
-
-def _undeclared(read: Any, stored: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stored fields that the model dropped when it read the object."""
-    declared = {key_in(read, stored, key) for key in read}
-    return {key: value for key, value in stored.items() if key not in declared}
-
-
-def _undeclared_paths(encoded: Any, stored: Any) -> Iterator[str]:
-    """Yield the dotted path of each stored field that the class of an instance, or a nested class, does not declare."""
-    if isinstance(encoded, EncodedInstance) and isinstance(stored, dict):
-        yield from _undeclared(encoded, stored).keys() - encoded.left_out
-        for key, value in encoded.items():
-            yield from (f"{key}.{inner}" for inner in _undeclared_paths(value, stored.get(key)))
 
 
 def spellings(read: Any, stored: Any) -> Iterator[tuple[tuple[type, str], str]]:

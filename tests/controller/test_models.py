@@ -281,7 +281,7 @@ async def test_invalid_secret_is_logged_without_its_values(
     """When a Secret does not fit its model, the log should name the field and never its value."""
     data = make(library, password=(Literal["other"], REQUIRED), wait=(Duration, REQUIRED))
     server.add_resource(SECRETS)
-    server.create(SECRETS, {"metadata": {"name": "a"}, "data": {"password": "c2VjcmV0", "wait": "1c2VjcmV0"}})
+    server.create(SECRETS, {"metadata": {"name": "a"}, "data": {"password": "c2VjcmV0", "wait": "c2VjcmV0"}})
     async with server.api_client() as api, InformerFactory(api) as factory:
         factory.informer(SECRETS, model=make(library, data=(data, REQUIRED)))
         await factory.wait_for_sync()

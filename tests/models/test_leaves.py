@@ -13,7 +13,7 @@ from informer import Duration, Quantity
 from informer.checks import FieldCheck
 from informer.models.leaves import leaf_type
 from tests.models.reading import REQUIRED, each_library, make, named, problems, read
-from tests.models.writing import reconciled, written_back
+from tests.models.writing import reconciled_status, written_back
 
 
 def percent_rule(raw: bytes) -> str | None:
@@ -106,7 +106,7 @@ def test_map_with_duration_keys_accepts_null_and_reports_original_keys(library):
 
 @each_library
 @each_leaf
-@pytest.mark.parametrize("call", ["patch", "apply"])
+@pytest.mark.parametrize("call", ["patch_status", "apply"])
 async def test_types_like_duration_are_written_as_strings_in_containers_too(server, library, cls, text, other, call):
     """When a reconciler patches or applies a parsed value such as `Duration.parse("10m")`, the value should reach the
     server as a string, even inside a list or tuple or as a map key.
@@ -125,7 +125,7 @@ async def test_types_like_duration_are_written_as_strings_in_containers_too(serv
 
 
 async def test_string_keys_are_not_normalized(server):
-    """When a reconciler adds the key "10m0s" to a `dict[str, int]` that already has "10m", `Context.patch` should keep
+    """When a reconciler adds the key "10m0s" to a `dict[str, int]` that already has "10m", `Context.patch_status` should keep
     both keys. They would be the same key in a `dict[Duration, int]`, but here they are plain strings.
     """
     spec = make("attrs", keys=(dict[str, int], REQUIRED))
@@ -134,15 +134,17 @@ async def test_string_keys_are_not_normalized(server):
 
 
 async def test_patch_can_rename_a_key_to_its_canonical_form(server):
-    """When a reconciler patches a `dict[Duration, int]` field with `{"10m0s": 2, "10m": None}`, `Context.patch` should
+    """When a reconciler patches a `dict[Duration, int]` field with `{"10m0s": 2, "10m": None}`, `Context.patch_status` should
     add the first key and remove the second, although both mean ten minutes.
     """
     limits = make("pydantic", "Limits", size=(int, 0))
-    spec = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
-    patch = {"spec": {"windows": {"10m0s": 2, "10m": None}, "limits": limits(size=1)}}
-    model = make("attrs", spec=(spec, REQUIRED))
-    stored = await reconciled(server, model, {"windows": {"10m": 1}}, lambda _, context: context.patch(patch))
-    assert stored["spec"]["windows"] == {"10m0s": 2}
+    status = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
+    patch = {"windows": {"10m0s": 2, "10m": None}, "limits": limits(size=1)}
+    model = make("attrs", status=(status, REQUIRED))
+    stored = await reconciled_status(
+        server, model, {"windows": {"10m": 1}}, lambda _, context: context.patch_status(patch)
+    )
+    assert stored["status"]["windows"] == {"10m0s": 2}
 
 
 class Window(NamedTuple):
@@ -172,7 +174,7 @@ def test_timedelta_map_keys_are_parsed_as_iso_8601_with_a_warning(caplog):
 @pytest.mark.parametrize("leaf", [Duration, Quantity])
 async def test_none_removes_a_duration_or_quantity_from_a_pydantic_dict(server, leaf):
     """When a reconciler sets an entry of a pydantic model's `dict[str, Duration]` or `dict[str, Quantity]` to None,
-    `Context.patch` should remove that entry, although the type does not allow None.
+    `Context.patch_status` should remove that entry, although the type does not allow None.
     """
     spec = pytest.importorskip("pydantic").create_model("Spec", limits=(dict[str, leaf], ...))
     stored = await written_back(server, spec, {"limits": {"a": "1m", "b": "2m"}}, lambda it: it.limits.update(a=None))

@@ -7,27 +7,13 @@ import pytest
 
 from informer.models.list_items import pair_items
 from tests.models.reading import REQUIRED, make
+from tests.models.test_overlay import edited
 from tests.models.writing import written_back
-
-
-async def test_item_moved_in_a_mixed_list_keeps_undeclared_fields(server):
-    """When a reconciler edits an attrs instance and moves it within a list, `Context.patch` should keep that item's
-    JSON fields that the class does not declare, even if the list also holds other types.
-    """
-    item = make("attrs", size=(int, 0), zone=(str, ""))
-    spec = make("attrs", items=(list[item | list[int]], REQUIRED))
-    stored = {"items": [[1], {"size": 1, "zone": "a", "note": "kept"}]}
-
-    def swap(spec):
-        spec.items = [attrs.evolve(spec.items[1], size=2), [2]]
-
-    found = await written_back(server, spec, stored, swap)
-    assert found["items"] == [{"size": 2, "zone": "a", "note": "kept"}, [2]]
 
 
 @pytest.mark.parametrize("first", [[1], {"a": 1}])
 async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first):
-    """When a reconciler appends to a list of attrs instances, `Context.patch` should preserve the unknown JSON fields
+    """When a reconciler appends to a list of attrs instances, `Context.patch_status` should preserve the unknown JSON fields
     of an existing item, even if an attrs converter altered that item during decoding.
     """
 
@@ -46,13 +32,13 @@ async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first
 
 
 async def test_item_of_a_nested_list_keeps_undeclared_fields(server):
-    """When a reconciler edits an item in a list of lists, `Context.patch` should preserve stored fields that the item's
+    """When a reconciler edits an item in a list of lists, `Context.edit` should preserve stored fields that the item's
     Python class does not declare.
     """
     cell = make("attrs", name=(str, ""), size=(int, 0))
     spec = make("attrs", rows=(list[list[cell]], REQUIRED))
     stored = {"rows": [[{"name": "a", "size": 1, "note": "kept"}]]}
-    found = await written_back(server, spec, stored, lambda spec: setattr(spec.rows[0][0], "size", 2))
+    found = await edited(server, spec, stored, lambda spec: setattr(spec.rows[0][0], "size", 2))
     assert found["rows"] == [[{"name": "a", "size": 2, "note": "kept"}]]
 
 

@@ -1,4 +1,4 @@
-"""In a long list without identifying keys, undeclared fields stay with their item or are reported as lost."""
+"""In a long list without identifying keys, undeclared fields stay with their item, or the write raises."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from informer.models import list_items
 from tests.models.reading import REQUIRED, each_library, make
+from tests.models.test_overlay import edited
 from tests.models.writing import written_back
 
 
@@ -21,7 +22,7 @@ def rules(library: str, **hints: type) -> type:
 @pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])
 async def test_changing_every_item_keeps_undeclared_fields(server, library, count, step):
     """When a long list is decoded into a class that lacks the items' `note` field, and a reconciler edits every item,
-    `Context.patch` should keep each item's `note`, even if the list was also reversed.
+    `Context.edit` should keep each item's `note`, even if the list was also reversed.
     """
     stored = [{"host": f"h{n}", "port": 80, "weight": 1, "note": n} for n in range(count)]
 
@@ -30,7 +31,7 @@ async def test_changing_every_item_keeps_undeclared_fields(server, library, coun
         for rule in spec.rules:
             rule.weight = 2
 
-    found = await written_back(server, rules(library, host=str, port=int, weight=int), {"rules": stored}, change)
+    found = await edited(server, rules(library, host=str, port=int, weight=int), {"rules": stored}, change)
     assert found["rules"] == [rule | {"weight": 2} for rule in stored[::step]]
 
 
@@ -46,9 +47,9 @@ def test_edited_items_without_a_distinctive_value_are_matched_by_index():
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
-async def test_reordering_unidentifiable_items_warns_of_lost_fields(server, caplog):
+async def test_reordering_unidentifiable_items_raises(server):
     """When a reconciler edits and reorders list items so that they cannot be matched to the stored ones,
-    `Context.patch` should drop their unknown JSON fields with a warning, rather than attach them to the wrong items.
+    `Context.patch_status` should raise, rather than drop their undeclared fields or attach them to the wrong items.
     """
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 
@@ -57,14 +58,8 @@ async def test_reordering_unidentifiable_items_warns_of_lost_fields(server, capl
         for rule in spec.rules:
             rule.weight = 2
 
-    found = await written_back(server, rules("attrs", x=int, y=int, z=int, weight=int), {"rules": stored}, change)
-    notes = [
-        (rule["note"], original["note"])
-        for rule, original in zip(found["rules"], stored[::-1], strict=True)
-        if "note" in rule
-    ]
-    assert notes == [(171, 171)]  # the item in the middle has not moved
-    assert "spec.rules replaces an item that has note" in caplog.text
+    with pytest.raises(ValueError, match=r"status\.rules .* must keep note,"):
+        await written_back(server, rules("attrs", x=int, y=int, z=int, weight=int), {"rules": stored}, change)
 
 
 def test_coincidental_value_does_not_pair_unrelated_items():

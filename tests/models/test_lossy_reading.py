@@ -11,7 +11,7 @@ from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import reconciled, written_back
 
-each_call = pytest.mark.parametrize("call", ["patch", "apply"])
+each_call = pytest.mark.parametrize("call", ["patch_status", "apply"])
 
 
 def unset_first(rules):
@@ -46,7 +46,7 @@ async def test_sorted_items_differing_only_by_none_keep_their_fields(server, lib
 @each_call
 async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
     """When one list item omits a field and another sets it to its Python default, both decode to equal objects.
-    Appending a third item with `Context.patch` or `Context.apply` should leave both exactly as stored.
+    Appending a third item with `Context.patch_status` or `Context.apply` should leave both exactly as stored.
     """
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
@@ -72,7 +72,7 @@ class Storage:
     mounts: list[Mount]
 
 
-@pytest.mark.parametrize("call", ["patch", "apply", "patch_status"])
+@pytest.mark.parametrize("call", ["apply", "patch_status"])
 async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
     """When an attrs converter parses the stored string "mode=ro" into a dict and the caller leaves the dict unchanged,
     a write should store the original string.
@@ -86,10 +86,8 @@ async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
         storage.mounts[0].size = 2
         if call == "patch_status":
             await context.patch_status(storage)
-        elif call == "patch":
-            await context.patch({"spec": storage})
         else:
-            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": storage})
+            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": storage}, adopt=True)
 
     model = make("attrs", spec=(Storage, REQUIRED), status=(Storage, REQUIRED))
     found = await reconciled(server, model, stored, act, status=stored)
@@ -97,7 +95,7 @@ async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
 
 
 async def test_removal_from_a_sorted_converted_list_removes_the_right_item(server):
-    """When a reconciler removes an item from a list, `Context.patch` should remove the same item on the server, even if
+    """When a reconciler removes an item from a list, `Context.patch_status` should remove the same item on the server, even if
     decoding had sorted the list and converted its strings to dicts.
     """
 

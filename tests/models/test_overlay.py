@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Literal
 
 import msgspec
 import pytest
 
 from informer import Duration, Metadata
 from tests.controller.operating import WEBSITES, once, website, writes
-from tests.controller.writes.test_instances import replaced, warnings
+from tests.controller.writes.test_instances import replaced
 from tests.models.reading import REQUIRED, each_library, make
 
 pydantic = pytest.importorskip("pydantic")
@@ -68,20 +68,6 @@ async def test_items_that_look_equal(server, library):
         server, spec, {"parts": [{"x": 1}, {"x": 2}]}, lambda spec: replaced(spec, parts=spec.parts[1:])
     )
     assert stored == {"parts": [{"x": 2}]}
-
-
-@each_library
-async def test_copied_items(server, library, caplog):
-    """When list items are copied, one should keep its undeclared fields by its name, and a renamed one should warn."""
-    spec = make(library, parts=(list[item_class(library)], REQUIRED))
-
-    def change(spec):
-        spec.parts = [replaced(spec.parts[1], port=1), replaced(spec.parts[0], name="c")]
-
-    stored = await edited(server, spec, {"parts": [{"name": "a", "x": 1}, {"name": "b", "y": 2}]}, change)
-    assert stored == {"parts": [{"name": "b", "port": 1, "y": 2}, {"name": "c", "port": 80}]}
-    (warning,) = warnings(caplog)
-    assert "replaces an item that has x," in warning
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "pydantic"])
@@ -180,70 +166,3 @@ async def test_client_class(server):
         server, spec, {"unschedulable": True, "x": 1}, lambda spec: setattr(spec, "unschedulable", None)
     )
     assert stored == {"x": 1}
-
-
-async def test_renamed_typed_dict(server, caplog):
-    """When a `TypedDict` in a list is renamed, a warning should name the undeclared fields that it loses."""
-
-    class Item(TypedDict):
-        name: str
-
-    spec = make("attrs", parts=(list[Item], REQUIRED))
-    stored = await edited(server, spec, {"parts": [{"name": "a", "x": 1}]}, lambda spec: spec.parts[0].update(name="b"))
-    assert stored == {"parts": [{"name": "b"}]}
-    (warning,) = warnings(caplog)
-    assert "replaces an item that has x," in warning
-
-
-Source = make("attrs", "Source", kind=(str, ""))
-Mount = make("attrs", "Mount", name=(str, ""), path=(str, ""), source=(Source | None, None))
-FIRST = {"name": "config", "path": "/a", "subPath": "a"}
-TLS = {"name": "tls", "path": "/tls"}
-SUB_PATH = {"subPath": "b"}
-SOURCE = {"source": {"kind": "git", "x": 1}}
-
-
-def renamed_in_place(mount):
-    mount.name, mount.path = TLS.values()
-    return mount
-
-
-@pytest.mark.parametrize(
-    ("fields", "replace", "expected", "inherited"),
-    [
-        pytest.param(SUB_PATH, lambda _: Mount(**TLS), SUB_PATH, "subPath", id="new instance"),
-        pytest.param(SUB_PATH, lambda _: TLS, SUB_PATH, "subPath", id="dict"),
-        pytest.param(SUB_PATH, lambda old: replaced(old, **TLS), SUB_PATH, "subPath", id="changed copy"),
-        pytest.param(SOURCE, lambda _: Mount(**TLS, source=Source(kind="git")), SOURCE, "source.x", id="new part"),
-        pytest.param(SOURCE, lambda old: replaced(old, **TLS), SOURCE, "", id="original part"),
-        pytest.param(SOURCE, lambda _: Mount(**TLS), {}, "", id="removed part"),
-        pytest.param(SUB_PATH, lambda _: TLS | {"subPath": "c"}, {"subPath": "c"}, "", id="dict with the field"),
-        pytest.param(SUB_PATH, lambda _: make("attrs", name=(str, "tls"), path=(str, "/tls"))(), {}, "", id="class"),
-        pytest.param(SUB_PATH, renamed_in_place, SUB_PATH, "", id="in place"),
-        pytest.param({}, lambda _: Mount(**TLS), {}, "", id="nothing undeclared"),
-    ],
-)
-async def test_guessed_item(server, caplog, fields, replace, expected, inherited):
-    """When an item of a list without unique names is replaced, it should warn of exactly the fields that are inherited."""
-
-    def change(spec):
-        spec.mounts = [replaced(spec.mounts[0]), replace(spec.mounts[1])]
-
-    mounts = [FIRST, {"name": "config", "path": "/b", **fields}]
-    stored = await edited(server, make("attrs", mounts=(list[Mount], REQUIRED)), {"mounts": mounts}, change)
-    assert stored == {"mounts": [FIRST, TLS | expected]}
-    assert [f"spec.mounts inherits {inherited}," in line for line in warnings(caplog)] == ([True] if inherited else [])
-
-
-async def test_guesses_in_nested_lists(server, caplog):
-    """When new items inherit different fields through lists of their own, it should warn of each field."""
-    Rule = make("attrs", "Rule", host=(str, ""), sources=(list[Source] | None, None))
-
-    def change(spec):
-        spec.rules = {key: [Rule(host="new", sources=[Source(kind="git")])] for key in "xy"}
-
-    rules = {key: [{"host": "old", "sources": [{"kind": "git", key: 1}]}] for key in "xy"}
-    await edited(server, make("attrs", rules=(dict[str, list[Rule]], REQUIRED)), {"rules": rules}, change)
-    first, second = warnings(caplog)
-    assert "inherits sources.x," in first
-    assert "inherits sources.y," in second

@@ -11,16 +11,15 @@ import pytest
 from informer import Duration, Metadata, Quantity
 from informer.resources import CONFIG_MAPS
 from tests.controller.operating import WEBSITES, once
-from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, make
-from tests.models.writing import reconciled, written_back, written_spec
+from tests.models.writing import reconciled, reconciled_status, written_back, written_spec, written_status
 
 pydantic = pytest.importorskip("pydantic")
 
 
 async def test_replacing_a_pydantic_instance_with_an_equal_dict_changes_nothing(server):
     """When a reconciler replaces a pydantic instance in an object's spec with a plain dict of the same content,
-    `Context.patch` should leave that field unchanged on the server.
+    `Context.patch_status` should leave that field unchanged on the server.
     """
     disk = make("pydantic", size=(int, 0))
     spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
@@ -62,7 +61,7 @@ async def test_secrets_masked_by_a_serializer_are_rejected(server):
         await once(server, written_spec(spec(keys={"a": "secret"})))
 
 
-@pytest.mark.parametrize("call", ["patch", "apply"])
+@pytest.mark.parametrize("call", ["patch_status", "apply"])
 async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
     """When an informer's model class has `SecretBytes` fields, writing an instance back should store their real values
     instead of pydantic's asterisks.
@@ -113,14 +112,10 @@ async def test_arbitrary_class_is_written_by_its_serializer(server):
     assert await patched(server, Spec(point=Point())) == {"point": {"x": 1}}
 
 
-@pytest.mark.parametrize("zone", [None, timezone(timedelta(hours=2))], ids=["naive", "with an offset"])
-async def test_naive_timestamp_is_written_with_a_warning(server, caplog, zone):
-    """When `Context.patch` is given a pydantic model with a datetime, it should send the timestamp in ISO format, and
-    log a warning only if the time zone is missing.
-    """
-    noon = datetime(2030, 1, 1, 12, tzinfo=zone)
+async def test_timestamp_keeps_its_offset(server):
+    """When a pydantic model in a patch has a datetime with an offset, it should be sent in ISO format."""
+    noon = datetime(2030, 1, 1, 12, tzinfo=timezone(timedelta(hours=2)))
     assert await patched(server, make("pydantic", at=(datetime, REQUIRED))(at=noon)) == {"at": noon.isoformat()}
-    assert ["without a time zone" in text for text in warnings(caplog)] == ([] if zone else [True])
 
 
 async def test_bytes_are_base64_encoded_exactly_once(server):
@@ -129,18 +124,6 @@ async def test_bytes_are_base64_encoded_exactly_once(server):
     """
     spec = make("pydantic", text=(pydantic.Base64Bytes, REQUIRED), binary=(bytes, REQUIRED))
     assert await patched(server, spec(text=b"YWJj", binary=b"\xff")) == {"text": "YWJj", "binary": "/w=="}
-
-
-async def test_replacing_an_instance_with_its_dump_changes_nothing(server):
-    """When a reconciler replaces a pydantic instance inside a spec with its `model_dump()` dict, patching with that
-    spec should leave the spec on the server unchanged.
-    """
-    part = make("pydantic", name=(str, ""), size=(int, 0))
-    spec = make("attrs", part=(part, REQUIRED))
-    stored = {"part": {"name": "a"}}
-    assert (
-        await written_back(server, spec, stored, lambda spec: setattr(spec, "part", spec.part.model_dump())) == stored
-    )
 
 
 @pytest.mark.parametrize(
@@ -162,7 +145,7 @@ async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
 
 
 async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
-    """When a reconciler assigns `timedelta(minutes=10)` to a pydantic model's `Duration` field, `Context.patch` should
+    """When a reconciler assigns `timedelta(minutes=10)` to a pydantic model's `Duration` field, `Context.patch_status` should
     send it to the server in Go's format, as "10m0s".
     """
     spec = make("pydantic", wait=(Duration, REQUIRED))
@@ -188,6 +171,7 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
     """
 
     class Disk(pydantic.BaseModel, defer_build=True):
+        name: str
         size: int
 
     class Spec(pydantic.BaseModel, defer_build=True):
@@ -195,35 +179,37 @@ async def test_class_with_a_deferred_schema_keeps_undeclared_fields(server):
         replicas: int = 1
 
     async def act(site, context):
-        site.spec.disks[0].size = 2
-        await context.patch({"spec": site.spec})
+        site.status.disks[0].size = 2
+        await context.patch_status(site.status)
 
     class Site(pydantic.BaseModel, defer_build=True):
-        spec: Spec
+        status: Spec
 
-    site = await reconciled(server, Site, {"disks": [{"size": 1, "zone": "a"}]}, act)
-    assert site["spec"] == {"disks": [{"size": 2, "zone": "a"}]}
+    site = await reconciled_status(server, Site, {"disks": [{"name": "d", "size": 1, "zone": "a"}]}, act)
+    assert site["status"] == {"disks": [{"name": "d", "size": 2, "zone": "a"}]}
 
 
 @pytest.mark.parametrize("is_assigned", [True, False])
 async def test_assignment_inside_a_default_instance_is_written(server, is_assigned):
-    """When a reconciler builds a pydantic spec from defaults and explicitly assigns `spec.ingress.tls.enabled = False`,
-    `Context.patch` should write that value, even though False is also the default.
+    """When a reconciler builds a pydantic status from defaults and explicitly assigns `status.ingress.tls.enabled = False`,
+    `Context.patch_status` should write that value, even though False is also the default.
     """
     tls = make("pydantic", "Tls", enabled=(bool, False), port=(int, 443))
     ingress = make("pydantic", "Ingress", tls=(tls, tls()))
-    spec_class = make("pydantic", "Spec", ingress=(ingress, ingress()))
-    spec = spec_class()
+    status_class = make("pydantic", "Spec", ingress=(ingress, ingress()))
+    status = status_class()
     if is_assigned:
-        spec.ingress.tls.enabled = False
+        status.ingress.tls.enabled = False
     stored = {"ingress": {"tls": {"enabled": True, "port": 8443}}}
-    site = await reconciled(server, make("attrs", spec=(spec_class, REQUIRED)), stored, written_spec(spec))
-    assert site["spec"] == {"ingress": {"tls": {"enabled": not is_assigned, "port": 8443}}}
+    site = await reconciled_status(
+        server, make("attrs", status=(status_class, REQUIRED)), stored, written_status(status)
+    )
+    assert site["status"] == {"ingress": {"tls": {"enabled": not is_assigned, "port": 8443}}}
 
 
 @pytest.mark.parametrize("in_config", [True, False])
 async def test_validated_defaults_do_not_overwrite_stored_values(server, in_config):
-    """When pydantic's `validate_default=True` converts the default of an unset field, `Context.patch` should not
+    """When pydantic's `validate_default=True` converts the default of an unset field, `Context.patch_status` should not
     mistake the conversion for a user's edit and overwrite the value on the server.
     """
     disk = make("pydantic", "Disk", size=(int, 0))
@@ -234,11 +220,11 @@ async def test_validated_defaults_do_not_overwrite_stored_values(server, in_conf
         boot: disk = pydantic.Field({"size": 1}, **options)
         data: disk = pydantic.Field({"size": 1}, **options)
 
-    spec = Spec()
-    spec.data.size = 2
+    status = Spec()
+    status.data.size = 2
     stored = {"wait": "1h", "boot": {"size": 5}, "data": {"size": 5}}
-    site = await reconciled(server, make("attrs", spec=(Spec, REQUIRED)), stored, written_spec(spec))
-    assert site["spec"] == stored | {"data": {"size": 2}}
+    site = await reconciled_status(server, make("attrs", status=(Spec, REQUIRED)), stored, written_status(status))
+    assert site["status"] == stored | {"data": {"size": 2}}
 
 
 async def test_default_that_a_validator_fills_in_is_written(server):
@@ -246,9 +232,11 @@ async def test_default_that_a_validator_fills_in_is_written(server):
     caller never set the field.
     """
     version = Annotated[str, pydantic.AfterValidator(lambda value: value or "v2")]
-    spec = make("pydantic", version=(version, pydantic.Field("", validate_default=True)))
-    site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"version": "v1"}, written_spec(spec()))
-    assert site["spec"] == {"version": "v2"}
+    status = make("pydantic", version=(version, pydantic.Field("", validate_default=True)))
+    site = await reconciled_status(
+        server, make("attrs", status=(status, REQUIRED)), {"version": "v1"}, written_status(status())
+    )
+    assert site["status"] == {"version": "v2"}
 
 
 @pytest.mark.parametrize(
@@ -274,13 +262,13 @@ async def test_later_type_of_a_union_with_a_leaf(server, hint, value, stored):
 
 async def test_later_type_of_a_union_stays_a_string_elsewhere(server):
     """When `Duration | int` is dumped, or written to a resource that its class does not read, 5 should be a string."""
-    spec = pydantic.create_model("Spec", value=(Duration | int, ...))
+    status = pydantic.create_model("Spec", value=(Duration | int, ...))
 
     async def act(site, context):
-        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": site.spec})
-        await context.patch({"spec": spec(value=6)})
-        assert site.spec.model_dump(mode="json") == {"value": "5"}
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": site.status})
+        await context.patch_status(status(value=6))
+        assert site.status.model_dump(mode="json") == {"value": "5"}
 
-    site = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {"value": 5}, act)
-    assert site["spec"] == {"value": 6}
+    site = await reconciled_status(server, make("attrs", status=(status, REQUIRED)), {"value": 5}, act)
+    assert site["status"] == {"value": 6}
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"value": "5"}

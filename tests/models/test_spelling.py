@@ -237,7 +237,7 @@ def test_hyphenated_json_field_matches_a_snake_case_attribute(library, caplog):
 @pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
 async def test_key_without_hyphens_takes_precedence(server, library, key):
     """When a model class declares `monitor_delay` and an object has both `monitor-delay` and `monitorDelay`, decoding
-    and `Context.patch` should both use the field without hyphens.
+    and `Context.patch_status` should both use the field without hyphens.
     """
     model = make(library, monitor_delay=(int, 0))
     reader = read_all(model, {"monitor-delay": 1})
@@ -247,7 +247,7 @@ async def test_key_without_hyphens_takes_precedence(server, library, key):
 
 
 @derived_keys
-@pytest.mark.parametrize("call", ["patch", "apply"])
+@pytest.mark.parametrize("call", ["patch_status", "apply"])
 async def test_patch_and_apply_keep_hyphenated_field_names(server, library, call):
     """When an object's JSON field `monitor-delay` is decoded into the attribute `monitor_delay` and a reconciler
     changes it, a patch or apply should write the new value under the hyphenated name.
@@ -292,7 +292,7 @@ async def test_patch_does_not_copy_hyphenated_field_names_from_another_resource(
 
 async def test_new_item_prefers_the_key_without_hyphens(server):
     """When a reconciler appends a list item with a `pod_ip` attribute, and existing items spell it both `podIP` and
-    `pod-ip`, `Context.patch` should write the new item with `podIP`.
+    `pod-ip`, `Context.patch_status` should write the new item with `podIP`.
     """
     probe = make("attrs", "Probe", pod_ip=(str, ""))
     spec = make("attrs", probes=(list[probe], REQUIRED))
@@ -353,7 +353,7 @@ def test_json_name_first_seen_in_a_later_object_is_remembered():
 
 async def test_each_item_keeps_its_own_key_spelling(server):
     """When one list item spells a field `podIP` and another spells it `podIp`, and a reconciler changes both values,
-    `Context.patch` should keep each item's spelling.
+    `Context.patch_status` should keep each item's spelling.
     """
     item = make("attrs", name=(str, ""), pod_ip=(str, ""))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]}

@@ -9,13 +9,14 @@ import attrs
 import msgspec
 import pytest
 
-from informer import Duration, Metadata
+from informer import Duration
+from informer.models.list_items import pair_items
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, writes
 from tests.models.reading import REQUIRED, each_library, make
-from tests.models.writing import reconciled, written_back, written_spec
+from tests.models.writing import reconciled, reconciled_status, written_back, written_spec, written_status
 
 pydantic = pytest.importorskip("pydantic")
-each_call = pytest.mark.parametrize("call", ["patch", "apply"])
+each_call = pytest.mark.parametrize("call", ["patch_status", "apply"])
 
 
 def setting(**values: Any) -> Any:
@@ -24,6 +25,10 @@ def setting(**values: Any) -> Any:
 
 def with_spec(spec: type, **more: Any) -> type:
     return make("attrs", spec=(spec, REQUIRED), **more)
+
+
+def with_status(status: type) -> type:
+    return make("attrs", status=(status, REQUIRED))
 
 
 async def patched_without_a_model(server, spec: Any, stored: Any = None) -> Any:
@@ -42,7 +47,7 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
     stored item lacks should not be filled in with the model's defaults.
     """
     item = make(library, a=(int | None, None), b=(int | None, None), c=(int, 3), d=(int | None, 4), size=(int, 0))
-    spec = make(library, paused=(bool, False), items=(list[item], REQUIRED))
+    spec = make(library, items=(list[item], REQUIRED))
     stored = {"items": [{"a": None, "d": None, "size": 1}]}
     found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "size", 2), call)
     assert found == {"items": [{"a": None, "d": None, "size": 2}]}
@@ -50,7 +55,7 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
 
 @each_library
 async def test_none_clears_the_field_of_an_item(server, library):
-    """When a reconciler sets a field of a list item to None and calls `Context.patch`, the field's old value should be
+    """When a reconciler sets a field of a list item to None and calls `Context.patch_status`, the field's old value should be
     gone from the object on the server.
     """
     item = make(library, name=(str, ""), size=(int | None, None))
@@ -70,37 +75,29 @@ async def test_default_none_in_a_list_item_is_sent_for_attrs_but_not_pydantic(se
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
-async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
-    """When an object has no `ready` field and a reconciler builds a patch from a class with the default `ready=False`,
-    a status patch should add that default. A spec patch should not, because the spec belongs to the user.
-    """
-    part = make(library, size=(int, 0), ready=(bool, False))
-    model = make(library, spec=(part, REQUIRED), status=(part | None, None))
-
-    async def act(_, context):
-        await context.patch({"spec": part(size=2)})
-        await context.patch_status(part(size=2))
-
-    found = await reconciled(server, model, {"size": 1}, act, status={"size": 1})
-    assert (found["spec"], found["status"]) == ({"size": 2}, {"size": 2, "ready": False})
+async def test_default_is_added_to_the_status(server, library):
+    """When a status has no `ready` field and is patched with a class that defaults it to False, it should gain it."""
+    status = make(library, size=(int, 0), ready=(bool, False))
+    found = await reconciled_status(server, with_status(status), {"size": 1}, written_status(status(size=2)))
+    assert found["status"] == {"size": 2, "ready": False}
 
 
 async def test_explicitly_assigned_default_is_written(server):
     """When a reconciler explicitly sets a pydantic field to its default and the stored object lacks that field,
-    `Context.patch` should write the value, unless the value is None.
+    `Context.patch_status` should write the value, unless the value is None.
     """
     inner = make("pydantic", size=(int, 3), zone=(str | None, None))
-    spec = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
+    status = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
 
     async def act(site, context):
-        site.spec.other.zone = None
-        await context.patch({"spec": site.spec})
+        site.status.other.zone = None
+        await context.patch_status(site.status)
         assert writes(server) == []
-        site.spec.inner.size = 3
-        await context.patch({"spec": site.spec})
+        site.status.inner.size = 3
+        await context.patch_status(site.status)
 
-    found = await reconciled(server, with_spec(spec), {"inner": {}, "other": {}}, act)
-    assert found["spec"] == {"inner": {"size": 3}, "other": {}}
+    found = await reconciled_status(server, with_status(status), {"inner": {}, "other": {}}, act)
+    assert found["status"] == {"inner": {"size": 3}, "other": {}}
 
 
 async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
@@ -120,7 +117,7 @@ async def test_none_removes_a_spec_field_even_if_the_spec_class_has_metadata(ser
     Python class has a `metadata` attribute and so resembles a whole Kubernetes object.
     """
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
-    found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
+    found = await reconciled(server, with_spec(dict), {"size": 1}, written_spec(spec()))
     assert found["spec"] == {}
 
 
@@ -172,19 +169,9 @@ async def test_empty_metadata_defaults_remove_nothing(server, meta):
     assert (found["finalizers"], found.get("labels"), found["annotations"]) == (["a.test/f"], None, {"c": "d"})
 
 
-async def test_switching_union_class_writes_its_defaults(server):
-    """When a field can hold either of two attrs classes and a reconciler switches it from one to the other,
-    `Context.patch` should write the new value in full, including fields left at their defaults.
-    """
-    git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
-    spec = make("attrs", source=(git | bucket, REQUIRED))
-    found = await written_back(server, spec, {"source": {"url": "u"}}, setting(source=bucket(bucket="b")))
-    assert found["source"] == {"url": "u", "bucket": "b", "depth": 1}
-
-
 @each_library
 async def test_new_value_for_an_absent_field_is_written(server, library):
-    """When a spec field is absent on the server and a reconciler sets it to a list or a nested object, `Context.patch`
+    """When a spec field is absent on the server and a reconciler sets it to a list or a nested object, `Context.patch_status`
     should add the field with that value.
     """
     inner = make(library, size=(int, 1))
@@ -198,7 +185,7 @@ async def test_new_value_for_an_absent_field_is_written(server, library):
     [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
 )
 async def test_patch_adds_no_microseconds_to_a_whole_second_timestamp(server, stored, expected):
-    """When a reconciler changes a timestamp that is stored in whole seconds, `Context.patch` should write the new time
+    """When a reconciler changes a timestamp that is stored in whole seconds, `Context.patch_status` should write the new time
     without the ".000000" that only a MicroTime needs.
     """
     spec = make("attrs", at=(datetime | None, None))
@@ -206,18 +193,8 @@ async def test_patch_adds_no_microseconds_to_a_whole_second_timestamp(server, st
     assert (await written_back(server, spec, {"at": stored}, setting(at=new))).get("at") == expected
 
 
-async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
-    """When a patch has the string "2031-01-01T00:00:00Z" in a plain dict, `Context.patch` should send that string
-    unchanged, even if the timestamp that it replaces has microseconds.
-    """
-    body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
-    model = with_spec(dict, metadata=(Metadata, REQUIRED))
-    found = await reconciled(server, model, {"at": "2030-01-02T03:04:05.000001Z"}, lambda _, c: c.patch(body))
-    assert found["spec"] == body["spec"]
-
-
 async def test_key_stored_as_null_keeps_its_spelling(server):
-    """When a reconciler sets `pod_ip` on a list item stored with `podIp: null`, `Context.patch` should write to
+    """When a reconciler sets `pod_ip` on a list item stored with `podIp: null`, `Context.patch_status` should write to
     `podIp`, even if another item uses `podIP`. Both JSON names decode to the same Python attribute.
     """
     item = make("attrs", name=(str, ""), pod_ip=(str | None, None))
@@ -233,7 +210,7 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "notes"),
+    ("old", "new", "partners"),
     [
         ([(1, 1), (2, 2)], [(2, 9), (1, 9)], [1, 0]),  # by the most equal values
         ([(1,), (2,)], [(8,), (9,)], [0, 1]),  # by index, if nothing else is known
@@ -249,27 +226,11 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
         ([(True,), (1,)], [(1,), (True,)], [1, 0]),  # true is not 1
     ],
 )
-async def test_unnamed_item_keeps_undeclared_fields_of_the_most_similar_old_item(server, old, new, notes):
-    """When a reconciler edits a list of unnamed items, `Context.patch` should match each new item to the most similar
-    old one, so that fields missing from the Python class are not lost.
-    """
-    stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
-    items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
-    found = await written_back(
-        server, make("attrs", items=(list[Rule], REQUIRED)), {"items": stored}, setting(items=items)
-    )
-    assert [item.get("note") for item in found["items"]] == notes
-
-
-async def test_nested_list_edited_in_place_keeps_undeclared_fields(server):
-    """When a reconciler changes only `a` in the nested list `[[{"a": 1, "note": 0}]]`, `Context.patch` should keep
-    `note`, even though the item's Python class has no such field.
-    """
-    spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
-    stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
-    items = [[Rule(a=9)], [Rule(a=2)], Rule(a=3), 6]
-    found = await written_back(server, spec, stored, setting(items=items))
-    assert found["items"] == [[{"a": 9, "note": 0}], [{"a": 2}], {"a": 3}, 6]
+def test_unnamed_item_is_paired_with_the_most_similar_old_item(old, new, partners):
+    """When the items of a list have no names, each should be paired with the old item that it resembles most."""
+    old, new = ([dict(zip("abc", values, strict=False)) for values in items] for items in (old, new))
+    pairs = pair_items(new, old)
+    assert [pairs.get(n) for n in range(len(new))] == partners
 
 
 def converting(hint: Any, converter: Any) -> type:
@@ -279,17 +240,17 @@ def converting(hint: Any, converter: Any) -> type:
 
 
 async def test_filtered_list_keeps_undeclared_fields(server):
-    """When a reconciler edits a list item, `Context.patch` should keep fields that the item's attrs class does not
+    """When a reconciler appends to a list, `Context.patch_status` should keep fields that the item's attrs class does not
     declare, even if an attrs converter dropped earlier items from the list.
     """
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
-    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "b", 9))
-    assert found["items"] == [{"a": 3, "b": 9, "note": 3}, {"a": 0}]
+    found = await written_back(server, spec, stored, lambda spec: spec.items.append({"a": 4}))
+    assert found["items"] == [{"a": 3, "b": 3, "note": 3}, {"a": 0}, {"a": 4}]
 
 
 async def test_editing_a_list_item_does_not_reformat_stored_durations(server):
-    """When a reconciler edits one field in a list of objects, `Context.patch` should leave the rest as stored, even if
+    """When a reconciler edits one field in a list of objects, `Context.patch_status` should leave the rest as stored, even if
     every item has a duration like "60s" that decoding normalizes to "1m0s".
     """
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
@@ -301,33 +262,15 @@ async def test_editing_a_list_item_does_not_reformat_stored_durations(server):
 
 async def test_removing_a_duration_from_a_sorted_list_keeps_the_right_one(server):
     """When an attrs converter sorts the stored durations ["120s", "60s"] and a reconciler removes the longer one,
-    `Context.patch` should keep the shorter one, written in Go's canonical form "1m0s".
+    `Context.patch_status` should keep the shorter one, written in Go's canonical form "1m0s".
     """
     spec = converting(list[Duration], sorted)
     found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
     assert found["items"] == ["1m0s"]
 
 
-async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
-    """When a list item on the server has a field that the user's Python class lacks, and a reconciler replaces that
-    item, `Context.patch` should log a warning that names the lost field.
-    """
-    inner = make("attrs", size=(int, 0))
-    item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
-    spec = make("attrs", items=(list[item], REQUIRED))
-    old = {"inner": {"note": 1}, "free": {"a": 1}}
-
-    async def act(site, context):
-        await context.patch({"spec": spec(items=site.spec.items[:1])})
-        assert "replaces an item" not in caplog.text
-        await context.patch({"spec": spec(items=[item(name="c")])})
-
-    await reconciled(server, with_spec(spec), {"items": [old | {"name": "a"}, old | {"name": "b"}]}, act)
-    assert "spec.items replaces an item that has inner.note, which" in caplog.text
-
-
 async def test_new_item_uses_the_same_json_field_name_as_existing_items(server):
-    """When the JSON field `podIP` of a list item was decoded into the Python attribute `pod_ip`, `Context.patch` should
+    """When the JSON field `podIP` of a list item was decoded into the Python attribute `pod_ip`, `Context.patch_status` should
     also write `podIP`, not `podIp`, for a newly added item.
     """
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
@@ -393,37 +336,28 @@ def serialized(hint: Any, function: Any) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("hint", "value", "stored", "warning"),
+    ("hint", "value", "stored"),
     [
-        (timedelta, timedelta(minutes=1), "PT1M", "a timedelta"),
-        (timedelta, Duration(minutes=1), "1m0s", None),
-        (serialized(timedelta, lambda _: "soon"), timedelta(), "soon", None),
-        (datetime, datetime(2030, 1, 1), "2030-01-01T00:00:00", "without a time zone"),  # noqa: DTZ001
-        (serialized(datetime, datetime.isoformat), datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00+00:00", None),
-        (serialized(datetime, lambda _: "then"), datetime(2030, 1, 1), "then", None),  # noqa: DTZ001
-        (set[int | str], {"b", 1, "a"}, ["a", "b", 1], None),
-        (serialized(list[int], lambda _: [7]), [1, 2], [7], None),
-        (pydantic.Json[list[int]], "[1]", "[1]", None),
-        (list[pydantic.SecretStr], ["a"], ["a"], None),
-        (serialized(pydantic.SecretStr, lambda _: "hash"), "a", "hash", None),
-        (tuple[str, pydantic.SecretStr], ("**********", "a"), ["**********", "a"], None),
+        (timedelta, Duration(minutes=1), "1m0s"),
+        (serialized(timedelta, lambda _: "soon"), timedelta(), "soon"),
+        (serialized(datetime, datetime.isoformat), datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00+00:00"),
+        (serialized(datetime, lambda _: "then"), datetime(2030, 1, 1), "then"),  # noqa: DTZ001
+        (set[int | str], {"b", 1, "a"}, ["a", "b", 1]),
+        (serialized(list[int], lambda _: [7]), [1, 2], [7]),
+        (pydantic.Json[list[int]], "[1]", "[1]"),
+        (list[pydantic.SecretStr], ["a"], ["a"]),
+        (serialized(pydantic.SecretStr, lambda _: "hash"), "a", "hash"),
+        (tuple[str, pydantic.SecretStr], ("**********", "a"), ["**********", "a"]),
     ],
 )
-async def test_patch_keeps_pydantic_format_and_warns_if_go_cannot_parse_it(
-    server, caplog, hint, value, stored, warning
-):
-    """When `Context.patch` is given a pydantic model, it should send values as pydantic serializes them. It should log
-    a warning if Go cannot parse pydantic's default format, such as "PT1M" for a timedelta.
-    """
+async def test_patch_keeps_pydantic_format(server, hint, value, stored):
+    """When `Context.patch` is given a pydantic model, it should send values as pydantic serializes them."""
     spec = pydantic.create_model("Spec", it=(hint, ...), mask=(str, ...))(it=value, mask="**********")
     assert (await patched_without_a_model(server, spec))["it"] == stored
-    assert [warning in record.getMessage() for record in caplog.records if record.levelname == "WARNING"] == [
-        True
-    ] * bool(warning)
 
 
 async def test_bytes_of_a_pydantic_model_are_not_encoded_again(server):
-    """When a reconciler sets a pydantic `bytes` field to `b"Yg=="`, `Context.patch` should write "Yg==" without
+    """When a reconciler sets a pydantic `bytes` field to `b"Yg=="`, `Context.patch_status` should write "Yg==" without
     base64-encoding it again, because pydantic does not base64-decode the field when reading.
     """
     spec = make("pydantic", data=(bytes, REQUIRED))
@@ -461,7 +395,7 @@ async def test_apply_keeps_the_format_of_unchanged_values(server):
 
 
 async def test_true_in_place_of_one_is_a_change(server):
-    """When a reconciler changes a spec field from 1 to True, `Context.patch` should write `true` to the server,
+    """When a reconciler changes a spec field from 1 to True, `Context.patch_status` should write `true` to the server,
     although `1 == True` in Python.
     """
     spec = make("attrs", it=(Any, None), size=(int, 0))
@@ -469,33 +403,32 @@ async def test_true_in_place_of_one_is_a_change(server):
     assert found["it"] is True
 
 
-async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
+async def test_replacing_an_item_with_a_dict_is_deliberate(server):
     """When a reconciler replaces an attrs instance in a list with a plain dict that has a different `name`,
-    `Context.patch` should write exactly that dict, without warning that the old item's fields are lost.
+    `Context.patch_status` should write exactly that dict.
     """
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
     spec = make("attrs", items=(list[item], REQUIRED))
     found = await written_back(server, spec, stored, setting(items=[item(name="a"), {"name": "c"}]))
     assert found["items"] == [{"name": "a", "note": 1}, {"name": "c"}]
-    assert "replaces an item" not in caplog.text
 
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
 async def test_empty_or_numeric_names_do_not_identify_items(server, names):
-    """When a list contains empty or numeric `name` values and a reconciler renames an item, `Context.patch` should
-    treat it as the same item, and keep the fields that the user's Python class lacks.
+    """When a list contains empty or numeric `name` values and a reconciler changes an item, `Context.patch_status` should
+    raise, because only a guess could pass on the fields that the class lacks.
     """
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
     spec = make("attrs", items=(list[item], REQUIRED))
-    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[1], "name", names[1] * 2))
-    assert [one.get("note") for one in found["items"]] == [0, 1]
+    with pytest.raises(ValueError, match="must keep note,"):
+        await written_back(server, spec, stored, lambda spec: setattr(spec.items[1], "size", 5))
 
 
 async def test_changed_default_map_is_written_in_full(server):
     """When a map is absent on the server but defaults to `{"a": 1}` in Python, and a reconciler adds the key `b`,
-    `Context.patch` should write both `a` and `b`.
+    `Context.patch_status` should write both `a` and `b`.
     """
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
@@ -528,7 +461,7 @@ async def test_explicit_none_removes_a_top_level_field(server):
 
 async def test_none_entry_added_by_a_converter_is_not_written(server):
     """When an attrs converter adds `"cpu": None` to a `limits` dict during decoding and a reconciler changes only
-    `limits["pods"]`, `Context.patch` should not write `cpu` to the server.
+    `limits["pods"]`, `Context.patch_status` should not write `cpu` to the server.
     """
 
     @attrs.define
@@ -543,7 +476,7 @@ async def test_none_entry_added_by_a_converter_is_not_written(server):
 
 
 async def test_template_field_reset_to_its_default_is_written(server):
-    """When a reconciler changes `spec.template.size` from 3 to 0, `Context.patch` should write the 0, even though 0 is
+    """When a reconciler changes `spec.template.size` from 3 to 0, `Context.patch_status` should write the 0, even though 0 is
     the default in the template's Python class.
     """
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))

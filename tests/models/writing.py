@@ -46,24 +46,36 @@ async def run(server, model: type, act, other_models: dict[Resource, type] | Non
 async def reconciled(server, model: type, spec: Any, act, status: Any = None) -> dict[str, Any]:
     """Create that Website with this spec and status, and then `run` the function for it."""
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
-    if status:
+    if status is not None:
         server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
     return await run(server, model, act)
 
 
-async def written_back(server, spec_class: type, spec: Any, change, call: str = "patch") -> Any:
-    """Let `change` modify the instance of a spec in place, write it with `patch` or `apply`, and return the stored spec."""
+async def reconciled_status(server, model: type, status: Any, act) -> dict[str, Any]:
+    """Like `reconciled`, for a Website that has only a status."""
+    return await reconciled(server, model, {}, act, status)
+
+
+async def written_back(server, cls: type, stored: Any, change, call: str = "patch_status") -> Any:
+    """Let `change` modify an instance in place, write it as the status or apply it as the spec, and return the result."""
+    part = "spec" if call == "apply" else "status"
 
     async def act(site, context):
-        change(site.spec)
+        change(getattr(site, part))
         if call == "apply":
             await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": site.spec}, adopt=True)
         else:
-            await context.patch({"spec": site.spec})
+            await context.patch_status(site.status)
 
-    return (await reconciled(server, make("attrs", spec=(spec_class, REQUIRED)), spec, act))["spec"]
+    play = reconciled if call == "apply" else reconciled_status
+    return (await play(server, make("attrs", **{part: (cls, REQUIRED)}), stored, act))[part]
 
 
 def written_spec(spec: Any):
     """Return an `act` that patches the spec with this value."""
     return lambda _, context: context.patch({"spec": spec})
+
+
+def written_status(status: Any):
+    """Return an `act` that patches the status with this value."""
+    return lambda _, context: context.patch_status(status)

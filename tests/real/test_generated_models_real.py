@@ -139,25 +139,29 @@ def content(obj: Any) -> dict[str, Any]:
 
 
 async def read_change_write(cluster: Cluster, resource: Resource, model: type, namespace: str) -> int:
-    """Write each object back as it is, then change it by patch and by apply. Returns how many texts were changed."""
+    """Write each object back as it is, then change it by an edit. Returns how many texts were changed."""
     results: asyncio.Queue[int | Exception] = asyncio.Queue()
     seen = set()
 
     async def write(instance: Any, context: Context) -> int:
         expected = content(context.object.to_dict())
-        await context.patch(instance)
+        await context.edit(resource, context.object.name, lambda copied: copied, model=model)
         assert not context._reconcile.writes
-        places = sorted(free_texts(expected, instance, ()), key=lambda one: -len(one[0]))[:2]
-        for applies, (path, holder, name) in enumerate(places):
-            setattr(holder, name, "changed")
+        paths = sorted((path for path, _, _ in free_texts(expected, instance, ())), key=len, reverse=True)[:2]
+        for path in paths:
+
+            def change(copied: Any, path: Any = path) -> Any:
+                holder, name = next(rest for found, *rest in free_texts(expected, copied, ()) if found == path)
+                setattr(holder, name, "changed")
+                return copied
+
+            found = await context.edit(resource, context.object.name, change, model=model)
             parent = expected
             for step in path[:-1]:
                 parent = parent[step]
             parent[path[-1]] = "changed"
-            body = {"metadata": {"name": context.object.name}, path[0]: getattr(instance, path[0], None)}
-            found = await (context.apply(resource, body) if applies and len(path) > 1 else context.patch(instance))
             assert content(found.to_dict()) == expected, path
-        return len(places)
+        return len(paths)
 
     async def reconcile(instance: Any, context: Context) -> None:
         if context.key not in seen:

@@ -349,7 +349,7 @@ async def test_secret_bytes_are_decoded_and_encoded_once(core: Cluster) -> None:
     await core.create(secrets, {"metadata": {"name": "it", "namespace": namespace}, "stringData": {"a": "abc"}})
 
     async def act(secret: Secret, context: Context) -> None:
-        secret.data["b"] = secret.data["a"].upper()
-        await context.patch(secret)
+        data = {"b": secret.data["a"].upper()}
+        await context.edit(secrets, "it", lambda it: attrs.evolve(it, data=it.data | data), model=Secret)
 
     assert (await rewritten(core, secrets, Secret, namespace, act))["data"] == {"a": "YWJj", "b": "QUJD"}

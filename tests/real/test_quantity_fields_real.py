@@ -42,7 +42,7 @@ async def test_every_quantity_of_the_server_is_known(core):
     assert [(name, key) for name, key in declared if key not in quantity_keys(type(name, (), {}))] == []
 
 
-@pytest.mark.parametrize("call", ["edit", "patch", "apply", "child"])
+@pytest.mark.parametrize("call", ["edit", "apply", "child"])
 async def test_numeric_quantities_are_reconciled_and_writes_settle(core, call):
     """When a custom resource's pod template has numeric quantities, it should be reconciled. Writing another field, or
     applying the template to a child, should leave the stored numbers alone, and the write should not be repeated.
@@ -63,10 +63,8 @@ async def test_numeric_quantities_are_reconciled_and_writes_settle(core, call):
     async def reconcile(widget, context):
         if call == "edit":
             await context.edit(widgets, "it", change, model=model)
-        elif call == "patch":
-            await context.patch({"spec": change(widget).spec})
         elif call == "apply":
-            await context.apply(widgets, {"metadata": {"name": "it"}, "spec": change(widget).spec})
+            await context.apply(widgets, {"metadata": {"name": "it"}, "spec": change(widget).spec}, adopt=True)
         else:
             await context.apply(POD_TEMPLATES, {"metadata": {"name": "it"}, "template": widget.spec.template})
         seen.append(widget.spec.template.spec.containers[0].resources.limits)

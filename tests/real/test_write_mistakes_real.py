@@ -8,10 +8,9 @@ import pytest
 
 from informer import ApiError, Resource
 from informer.client.http import single_request
-from informer.controller import Condition
-from informer.resources import CONFIG_MAPS, SECRETS
+from informer.resources import CONFIG_MAPS, DEPLOYMENTS, SECRETS
 from informer.testing import FakeApiServer
-from tests.controller.writes.stepping import warnings
+from tests.controller.writes import ignored_fields
 from tests.crds import crd
 from tests.models.reading import REQUIRED, make
 from tests.real.clusters import CRDS
@@ -20,6 +19,7 @@ from tests.real.test_writes_real import OWNERS, Place, during_a_run
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 ROLES = Resource("rbac.authorization.k8s.io", "v1", "roles", kind="Role")
+POD_TEMPLATES = Resource("", "v1", "podtemplates", kind="PodTemplate")
 on_both_servers = pytest.mark.parametrize("context", ["real", "fake"], indirect=True)
 
 
@@ -82,38 +82,23 @@ async def test_unknown_field_in_a_large_object(context, resource):
 
 @on_both_servers
 async def test_status_without_the_subresource(context):
-    """When a CRD has no status subresource, it should reject both kinds of edit, and recommend a call that works."""
+    """When a CRD has no status subresource, an edit should change the status only without `subresource=`."""
     gadgets = new_resource()
     installed = await context.apply(CRDS, crd(group=gadgets.group, subresources=()), owned=False)
     status = {"status": {"size": 1}}
     try:
         body = {"apiVersion": gadgets.api_version, "kind": gadgets.kind, "metadata": {"name": "g"}}
         await context.create(await context.resource_for(body), body)
-        for subresource, error in (("", ValueError), ("status", ApiError)):
-            with pytest.raises(error, match=r"patch_object.* without subresource="):
-                await context.edit(gadgets, "g", lambda obj: obj | status, subresource=subresource)
+        with pytest.raises(ApiError, match=r"patch_object.* without subresource="):
+            await context.edit(gadgets, "g", lambda obj: obj | status, subresource="status")
+        assert (await context.edit(gadgets, "g", lambda obj: obj | {"status": {"size": 2}}))["status"] == {"size": 2}
         assert (await context.patch_object(gadgets, "g", status))["status"] == {"size": 1}
     finally:
         await context.delete(CRDS, installed.name)
 
 
-async def test_condition_as_the_status(core, caplog):
-    """When a `Condition` is the status of a CRD that declares some of its fields, it should set those, and warn."""
-    gadgets = new_resource()
-    definition = crd(group=gadgets.group)
-    status = {"type": "object", "properties": {"reason": {"type": "string"}, "message": {"type": "string"}}}
-    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = {"status": status}
-    await core.install(definition, gadgets)
-    place = Place(core, await core.namespace())
-    await place.create(gadgets, "g")
-    async with during_a_run(core.client, gadgets, place.name) as (context, _):
-        await context.patch_status(Condition("Ready", True, "Published", "It is online."))
-    assert (await place.objects(gadgets))["g"]["status"] == {"reason": "Published", "message": "It is online."}
-    assert any("patch_status({}, condition)" in line for line in warnings(caplog))
-
-
-async def test_new_mount_inherits_a_sub_path(core, context, caplog):
-    """When an edit with a partial model replaces one of a volume's two mounts, it should warn of the inherited field."""
+async def test_new_mount_inherits_no_sub_path(core, context):
+    """When an edit with a partial model replaces one of a volume's two mounts, it should raise and store nothing."""
     mount = make("attrs", name=(str, REQUIRED), mount_path=(str, REQUIRED))
     model = make("attrs", spec=(make("attrs", mounts=(list[mount], REQUIRED)), REQUIRED))
     widgets = await core.widgets()
@@ -124,9 +109,57 @@ async def test_new_mount_inherits_a_sub_path(core, context, caplog):
         widget.spec.mounts[-1] = mount(name="tls", mount_path="/tls")
         return widget
 
-    stored = await context.edit(widgets, "w", change, model=model)
-    assert stored["spec"]["mounts"] == [mounts[0], {"name": "tls", "mountPath": "/tls", "subPath": "b"}]
-    assert sum("spec.mounts inherits subPath," in line for line in warnings(caplog)) == 1
+    with pytest.raises(ValueError, match="must keep subPath,"):
+        await context.edit(widgets, "w", change, model=model)
+    assert (await context.get(widgets, "w"))["spec"]["mounts"] == mounts
+
+
+@pytest.mark.parametrize(
+    "check", [ignored_fields.check_status_in_a_patch, ignored_fields.check_labels_in_a_status_patch]
+)
+async def test_ignored_change_is_refused(core, context, check):
+    """When a patch changes a field that its endpoint ignores, it should raise, unless it only carries that field along."""
+    await check(context, await core.widgets())
+
+
+async def test_built_in_kind_has_its_own_rule(context):
+    """When a status patch of a built-in kind changes metadata, it should raise only if that kind ignores the change."""
+    await ignored_fields.check_metadata_of_a_deployment(context, DEPLOYMENTS)
+
+
+async def test_guessed_key_is_not_pruned(core, context):
+    """When the schema spells a key differently from the library's guess, each write should raise, unlike a dict's."""
+    spec = make("dataclass", host_pid=(bool, False))
+    widgets = await core.widgets()
+    await context.get(widgets, "none", model=make("dataclass", spec=(spec, REQUIRED)))  # makes its keys camelCase
+    template = {"spec": {"containers": [{"name": "c", "image": "none"}]}}
+    await context.create(POD_TEMPLATES, {"metadata": {"name": "t"}, "template": template | {"unknown": 1}})
+    guessed = {"template": {"spec": spec(host_pid=True)}}
+    replace = {"op": "replace", "path": "/template", "value": guessed["template"]}
+    for write in (
+        lambda: context.create(POD_TEMPLATES, {"metadata": {"name": "new"}} | guessed),
+        lambda: context.get_or_create(POD_TEMPLATES, {"metadata": {"name": "new"}} | guessed),
+        lambda: context.apply(POD_TEMPLATES, {"metadata": {"name": "t"}} | guessed),
+        lambda: context.patch_object(POD_TEMPLATES, "t", guessed),
+        lambda: context.json_patch(POD_TEMPLATES, "t", [replace]),
+    ):
+        with pytest.raises(ApiError, match=r"unknown field .*hostPid|hostPid: field not declared"):
+            await write()
+
+
+@on_both_servers
+async def test_secret_that_is_not_base64(context):
+    """When a Secret's data is not base64, a create should get 400, a patch 422 and an apply 500."""
+    await context.create(SECRETS, {"metadata": {"name": "s"}})
+    data = {"data": {"a": "hello!"}}
+    for status, write in (
+        (400, lambda: context.create(SECRETS, {"metadata": {"name": "new"}} | data)),
+        (422, lambda: context.patch_object(SECRETS, "s", data)),
+        (500, lambda: context.apply(SECRETS, {"metadata": {"name": "s"}} | data)),
+    ):
+        with pytest.raises(ApiError) as raised:
+            await write()
+        assert raised.value.status == status
 
 
 async def test_rejected_sensitive_custom_resource_is_not_quoted(core):

@@ -33,24 +33,29 @@ async def test_patch_of_a_list(server, http, capsys, kind, containers, loses_dat
     assert ("replaced Pod spec.containers" in capsys.readouterr().err) == (loses_data and kind == "strategic-merge")
 
 
-@pytest.mark.parametrize(("value", "notes"), [("hunter2", 1), ("a-b_", 1), (7, 1), ("YW\nI=", 0), ("", 0), (None, 0)])
-async def test_secret_data(server, http, capsys, value, notes):
-    """When a Secret's data is not base64, it should be stored, with one note that does not show the value."""
+@pytest.mark.parametrize(
+    ("value", "code"), [("hunter2", 400), ("a-b_", 400), (7, 400), ("YW\nI=", 201), ("", 201), (None, 201)]
+)
+async def test_secret_data(server, http, value, code):
+    """When a Secret's data is not base64, it should be rejected."""
     server.add_resource(SECRETS)
-    for name in "ab":
-        secret = {"metadata": {"name": name}, "data": {"key": value}, "stringData": {"plain": "text!"}}
-        status, _ = await http("POST", "/api/v1/namespaces/default/secrets", secret)
-        assert status == 201
-    note = "informer.testing: data['key'] of a Secret is not base64, which a real API server rejects; use stringData\n"
-    assert capsys.readouterr().err == note * notes
+    secret = {"metadata": {"name": "a"}, "data": {"key": value}, "stringData": {"plain": "text!"}}
+    status, _ = await http("POST", "/api/v1/namespaces/default/secrets", secret)
+    assert (status, len(server.objects(SECRETS))) == (code, code == 201)
 
 
 STRICT_TEST = """
-from informer.resources import SECRETS
+import json
+from urllib.request import Request, urlopen
 
-def test_secret(blocking_api_server, caplog):
-    blocking_api_server.add_resource(SECRETS)
-    blocking_api_server.create(SECRETS, {"metadata": {"name": "a"}, "data": {"key": "hunter2"}})
+from informer.resources import PODS
+
+def test_patch(blocking_api_server, caplog):
+    blocking_api_server.add_resource(PODS)
+    blocking_api_server.create(PODS, {"metadata": {"name": "a"}, "spec": {"containers": [{"name": "a"}]}})
+    url = f"{blocking_api_server.url}/api/v1/namespaces/default/pods/a"
+    patch = json.dumps({"spec": {"containers": [{"name": "b"}]}}).encode()
+    urlopen(Request(url, patch, {"Content-Type": "application/strategic-merge-patch+json"}, method="PATCH")).close()
     assert not caplog.records
 """
 
@@ -64,4 +69,4 @@ def test_note_is_shown_without_failing_a_strict_test(tmp_path):
     command = [sys.executable, "-m", "pytest", "-W", "error"]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert "use stringData (test_strict.py::test_secret)" in result.stdout
+    assert "merges item by item (test_strict.py::test_patch)" in result.stdout

@@ -2,7 +2,7 @@
 
 1. `_fetch` sends a GET, and decodes the response as an informer would.
 2. `_read_model` turns it into an instance of the model.
-3. The reconcile keeps the object as the baseline of that instance, so that a patch sends only the caller's changes.
+3. The reconcile keeps the object as the baseline of that instance, so that a status patch sends only the caller's changes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Track the state of an object that the caller has read, so that a patch can tell what the caller has changed.
+"""Track the state of an object that the caller has read, so that a status patch can tell what the caller has changed.
 
 `ObservedState` has the newest state, which may include changes by other clients. If an instance were compared with
 that state, each of those changes would look like a field that the caller wants to set back. A *baseline* is instead the
@@ -37,15 +37,15 @@ class Baseline:
         read: The object as it was read.
         instance: The model instance that the caller received, if any.
         version: The resourceVersion after the last write before which no other client is known to have written.
-        version_after_status: The resourceVersion after the writes that provably changed nothing but our own status.
         uncertain: The fields of failed or cancelled writes that may have been stored nevertheless.
+        edited: The fields that an edit has written last. They are not in `state`.
     """
 
     read: KubeObject
     instance: Any = None
     version: str = Factory(lambda self: self.read.resource_version, takes_self=True)
-    version_after_status: str = Factory(lambda self: self.read.resource_version, takes_self=True)
     uncertain: set[Path] = Factory(set)
+    edited: set[Path] = Factory(set)
     # Most reconciles never ask for `state`, so the writes are merged into it only on demand.
     _state: KubeObject = Factory(lambda self: self.read, takes_self=True)
     _unmerged: list[tuple[Mapping[str, Any], KubeObject | None]] = Factory(list)
@@ -64,17 +64,25 @@ class Baseline:
     def add_fields(self, fields: Mapping[str, Any], result: KubeObject | None) -> None:
         """Add the fields of a successful write, with the values that they have in its result if that is known."""
         self._unmerged.append((fields, result))
+        if self.edited:
+            self.edited.difference_update(path for path, _ in leaves(fields))
+
+    def was_edited(self, path: Path) -> bool:
+        """Return whether an edit has written a field, a part of it, or something that contains it."""
+        return any(path[: len(other)] == other[: len(path)] for other in self.edited)
 
     def add_uncertain(self, fields: Mapping[str, Any]) -> None:
         """Add the fields of a write whose outcome the caller does not know."""
-        self.uncertain.update(path for path, value in leaves(fields) if value != {})
+        known = self.state.to_dict()  # a status is sent in full, and what it only repeats stays certain
+        changed = (
+            path for path, value in leaves(fields) if value != {} and not same_json(value, value_at(known, path))
+        )
+        self.uncertain.update(changed)
 
-    def add_version(self, before: str, after: str, *, is_only_status: bool) -> None:
+    def add_version(self, before: str, after: str) -> None:
         """Note that a write which was planned against one resourceVersion has resulted in another."""
         if before == self.version or is_older(before, self.version):
             self.version = after
-        if is_only_status and before == self.version_after_status:
-            self.version_after_status = after
 
     def conflicts_with(self, newer: KubeObject, patch: Mapping[str, Any]) -> bool:
         """Return whether a newer state has another client's change, which must fail a patch with `exact=True`."""

@@ -113,6 +113,14 @@ def managers_of(obj: KubeObject, path: Path) -> list[str]:
     return sorted({entry.get("manager", "") for entry in owning})
 
 
+def outlives_apply(obj: KubeObject, path: Path, manager: str) -> bool:
+    """Return whether a field would stay if a field manager omitted it from its apply, because another entry owns it."""
+    tree = obj.to_dict()
+    lookup = StepLookup()
+    others = (entry for entry in entries(tree) if (entry.get("manager"), entry.get("operation")) != (manager, "Apply"))
+    return any(_covers(entry.get("fieldsV1") or {}, tree, path, lookup) for entry in others)
+
+
 def _covers(fields: Mapping[str, Any], value: Any, path: Path, lookup: StepLookup) -> bool:
     """Return whether a `fieldsV1` subtree owns the field at a path below `value`, a part of it, or an atomic parent."""
     if not path or not fields:

@@ -15,6 +15,7 @@ from informer.testing.apiserver.metadata_rules import DNS_LABEL, PATH_SEGMENT, S
 
 Object: TypeAlias = dict[str, Any]
 
+_BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 _MICRO_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d\d:\d\d)")
 
 
@@ -68,9 +69,24 @@ def _decode_secret(secret: Object) -> None:
     maps = isinstance(data, dict) and isinstance(texts, dict)
     if texts and not (maps and all(isinstance(text, str | None) for text in texts.values())):
         raise DecodeError("json: cannot unmarshal into Go struct field Secret.stringData of type string")
+    for value in data.values() if isinstance(data, dict) else ():
+        _require_base64(value)
     for key, text in texts.items():
         data[key] = base64.b64encode((text or "").encode(errors="replace")).decode()
     secret |= ({"data": data} if data else {}) | {"type": secret.pop("type", None) or "Opaque"}
+
+
+def _require_base64(value: object) -> None:
+    """Validate like Go's `base64.StdEncoding`, which requires padding and ignores line breaks."""
+    if not isinstance(value, str | None):
+        kind = {bool: "bool", dict: "object", list: "array"}.get(type(value), "number")
+        raise DecodeError(f"json: cannot unmarshal {kind} into Go struct field Secret.data of type []uint8")
+    text = (value or "").replace("\n", "").replace("\r", "")
+    valid = _BASE64.match(text)
+    assert valid
+    if valid.end() < len(text):
+        illegal = re.search(r"[^A-Za-z0-9+/=]", text)
+        raise DecodeError(f"illegal base64 data at input byte {illegal.start() if illegal else valid.end()}")
 
 
 _LEASE_SPEC: Final = ("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions")

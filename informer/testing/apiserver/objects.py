@@ -264,6 +264,8 @@ class Objects:
             error = metadata_rules.type_error(after.get("metadata") if isinstance(after, dict) else [])
             if error:
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
+            if error := _decode_error(served, after):
+                raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
         return self._update(served, key, after, options)
 
     def apply(
@@ -275,6 +277,11 @@ class Objects:
         if meta.get("managedFields"):
             raise api_errors.bad_request("metadata.managedFields must be nil")
         self.check_key(key, meta)
+        if error := _decode_error(served, config):
+            text = f"unable to convert unstructured object to {served.resource.group}/{served.resource.version}"
+            raise StatusError(
+                500, "", f"failed to convert new object to proper version: {text}, Kind={served.kind}: {error}"
+            )
         manager, now = options.applied_by(served), self._timestamp()
         if key not in served.table.objects:
             if options.subresource:
@@ -320,13 +327,13 @@ class Objects:
     def _replaced(served: Served, before: Object, obj: Mapping[str, Any], options: WriteOptions) -> Object:
         """Return the object after a write.
 
-        A write to the status subresource changes only `status`. If the kind has that subresource, other HTTP writes
-        leave `status` unchanged.
+        A write to the status subresource changes only `status`, and some metadata of a built-in kind. If the kind has
+        that subresource, other HTTP writes leave `status` unchanged.
         """
         if options.subresource == "status":
             status = {"status": encoding.copy(obj["status"])} if obj.get("status") is not None else {}
             rest = {name: value for name, value in before.items() if name != "status"}
-            return {**rest, "metadata": dict(before["metadata"]), **status}
+            return {**rest, "metadata": _metadata_after_status(served, before, obj, options), **status}
         new: Object = encoding.copy({**obj, "metadata": _metadata(obj, options)})
         if served.has_status and not options.direct:
             new.pop("status", None)
@@ -533,8 +540,6 @@ class Objects:
             except DecodeError as error:
                 text = f'{served.kind} in version "{served.resource.version}" cannot be handled as a {served.kind}: {error}'
                 raise api_errors.bad_request(text) from None
-            if served.resource.plural == "secrets":
-                self.differences.check_secret(new)
 
     @staticmethod
     def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:
@@ -555,6 +560,28 @@ class Objects:
 def _metadata(obj: Mapping[str, Any], options: WriteOptions) -> Object:
     meta = obj.get("metadata") or {}
     return dict(meta) if options.direct else metadata_rules.decoded(meta)
+
+
+def _decode_error(served: Served, obj: Object) -> str:
+    """Return why an object does not fit the Go type of its kind, or an empty string. Each verb reports it differently."""
+    try:
+        if served.built_in:
+            served.built_in.decode(encoding.copy(obj))
+    except DecodeError as error:
+        return str(error)
+    return ""
+
+
+def _metadata_after_status(served: Served, before: Object, obj: Mapping[str, Any], options: WriteOptions) -> Object:
+    """Return the metadata after a write to the status, which most built-in kinds let change labels and annotations."""
+    meta = dict(before["metadata"])
+    if served.built_in is None:
+        return meta
+    written = _metadata(obj, options)
+    for name in ("annotations", "finalizers", *(() if served.resource.plural == "deployments" else ("labels",))):
+        meta.pop(name, None)
+        meta |= {name: written[name]} if written.get(name) else {}
+    return meta
 
 
 def _metadata_errors(served: Served, meta: Mapping[str, Any], options: WriteOptions) -> list[Cause]:

@@ -194,22 +194,6 @@ async def test_invalid_argument_raises_without_a_request(server, resource, name,
         assert step.requests == ""
 
 
-async def test_patch_keeps_list_item_fields_that_the_typed_class_lacks(server):
-    """When a reconcile reads an object into a typed class that lacks `spec.parts[].colour`, and then patches the size
-    of one part, that part should keep its colour on the server.
-    """
-    parts = [{"name": "a", "size": 1, "colour": "red"}]
-    server.create(WIDGETS, {"metadata": {"name": "w", "namespace": "shop"}, "spec": {"parts": parts}})
-
-    async def grow(context):
-        widget = await context.get(WIDGETS, "w", model=Widget)
-        widget.spec.parts[0].size = 2
-        return await context.patch_object(WIDGETS, "w", widget)
-
-    async with stepping(server) as step:
-        assert (await step(grow))["spec"]["parts"] == [{"name": "a", "size": 2, "colour": "red"}]
-
-
 async def test_earlier_get_does_not_make_a_patch_a_noop(server):
     """When another client changes a value after `Context.get` has read it, a patch that restores the old value should
     be sent, and not skipped as a no-op.

@@ -57,7 +57,7 @@ class ConcurrentEdits:
         self.condition_types: list[str] = []
         self.unseen: set[tuple[str, str]] = set()  # the fields that the other client has changed last
         self.steps: list[object] = []
-        self.other_has_written = self.spec_was_written = False
+        self.other_has_written = False
         self.successes = 0
 
     async def play(self, steps: int) -> None:
@@ -110,24 +110,24 @@ class ConcurrentEdits:
         if field in INITIAL and getattr(old, field) != INITIAL[field] and self.random.random() < 0.4:
             value = INITIAL[field]
         site = replaced(self.site, **{part: replaced(old, **{field: value})})
-        forms = ["instance", "instance", "dict", "json"]
-        if part == "spec":
-            forms += ["whole", "exact"] if self.name == "a" else ["whole"]
+        forms = ["dict", "json"]
+        if part == "status":
+            forms += ["instance", "instance"]
+        elif self.name == "a":
+            forms.append("exact")
         form = self.random.choice(forms)
         self.steps.append((form, part, field, value))
         try:
             await self.write_as(form, site, part, field)
         except ApiError as error:
-            has_cause = self.other_has_written or (form == "whole" and self.spec_was_written)
             undoes_list = field == "ports" and (part, field) in self.unseen
-            if not (error.status == 409 and (undoes_list or (form in {"whole", "exact"} and has_cause))):
+            if not (error.status == 409 and (undoes_list or (form == "exact" and self.other_has_written))):
                 raise
             return
         assert (form != "exact" and field != "ports") or (part, field) not in self.unseen, self.steps
         self.site = site
         self.expected[part][field] = value
         self.unseen.discard((part, field))
-        self.spec_was_written |= part == "spec"
         self.successes += 1
 
     async def write_as(self, form: str, site: Any, part: str, field: str) -> None:
@@ -136,16 +136,14 @@ class ConcurrentEdits:
         instance = getattr(site, part)
         value = getattr(instance, field)
         match form:
-            case "instance" if subresource and self.name == "a":
+            case "instance" if self.name == "a":
                 await self.context.patch_status(instance)
             case "instance":
                 await patch({part: instance})
             case "dict":
                 await patch({part: {field: value}})
-            case "whole":
-                await patch(site)
             case "exact":
-                await self.context.patch({part: instance}, exact=True)
+                await self.context.patch({part: {field: value}}, exact=True)
             case "json":
                 operations = [{"op": "add", "path": f"/{part}/{field}", "value": value}]
                 await self.context.json_patch(self.resource, self.name, operations, subresource=subresource)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from attrs import evolve
 
-from informer import ApiError, KubeObject, Metadata
+from informer import ApiError, KubeObject
 from informer.controller import Condition
 from informer.testing import faults, match
 from tests.controller.managing import managing
@@ -20,7 +20,7 @@ from tests.controller.writes.stepping import before_writes, is_write, touch
 from tests.controller.writes.test_instances import WEB, create
 from tests.controller.writes.test_no_write_is_lost import DEPLOYMENTS, holding_events
 from tests.models.reading import REQUIRED, each_library, make
-from tests.models.writing import reconciled, run
+from tests.models.writing import reconciled, reconciled_status, run
 
 Site = site_model("attrs")
 READY = Condition("Ready", True, "Published")
@@ -83,63 +83,24 @@ async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(serv
     assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 3
 
 
-async def test_own_status_write_does_not_make_a_later_patch_conflict(server):
-    """When a reconcile writes the status and then passes the typed object that it originally received to
-    `Context.patch`, the patch should succeed, although that object's resourceVersion is now out of date.
-    """
-
-    async def act(site, context):
-        await context.patch_status({"size": 1})
-        await context.patch_status({}, READY)
-        await context.patch(site)
-        assert len(writes(server)) == 2
-        site.spec.size = 2
-        await context.patch(site)
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"size": 2}
-
-
-@pytest.mark.parametrize("writer", ["another client", "the reconcile"])
-async def test_patching_with_a_whole_stale_object_fails_with_a_conflict(server, writer):
-    """When a reconcile passes its entire typed object to `Context.patch`, but the spec on the server has changed since
-    that object was read, the patch should fail with 409 Conflict.
-    """
-
-    async def act(site, context):
-        if writer == "another client":
-            edit(server, spec={"size": 2})
-        else:
-            await context.patch({"spec": {"size": 2}})
-        await context.patch_status({}, READY)
-        with pytest.raises(ApiError, match="409"):
-            await context.patch(site)
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 2
-
-
 # ---------------------------------------------------------------------- which state was read
 
 
 @pytest.mark.parametrize("cached", [True, False])
-@pytest.mark.parametrize("which", [0, 1])
-async def test_patch_from_either_of_two_stale_reads_writes_only_the_edited_field(server, cached, which):
-    """When a reconcile edits one field of a stale, typed Deployment and sends the whole spec as a patch, only that
-    field should change. This holds for either copy if the Deployment was read twice.
-    """
-    create_deployment(server, size=3)
+async def test_status_from_a_stale_read_writes_only_the_edited_field(server, cached):
+    """When one field of a stale, typed status is changed and the whole status is sent, only that field should change."""
+    create_deployment(server)
+    edit(server, "d", DEPLOYMENTS, status=INITIAL)
 
     async def act(_, context):
-        reads = []
-        for size in (5, 10):
-            reads.append(await context.get(DEPLOYMENTS, "d", model=Site))
-            edit(server, "d", DEPLOYMENTS, spec={"size": size})
-            await asyncio.sleep(1)
-        for weight in (1, 2):
-            reads[which].spec.weight = weight
-            await context.patch_object(DEPLOYMENTS, "d", {"spec": reads[which].spec})
+        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
+        edit(server, "d", DEPLOYMENTS, status={"size": 10})
+        await asyncio.sleep(1)
+        for status.weight in (2, 3):
+            await context.patch_object(DEPLOYMENTS, "d", {"status": status}, subresource="status")
 
     await run(server, Site, act, {DEPLOYMENTS: Site} if cached else None)
-    assert server.objects(DEPLOYMENTS)[0]["spec"] == {"size": 10, "weight": 2}
+    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 10, "weight": 3}
 
 
 async def test_status_patch_of_an_uncached_object_keeps_a_new_condition(server):
@@ -187,53 +148,6 @@ async def test_writing_the_original_status_undoes_a_patch_still_in_flight(server
     assert (status["size"], status["weight"], len(status["conditions"])) == (1, 2, 1)
 
 
-async def test_writing_the_original_spec_undoes_a_scale_to_zero(server):
-    """When a reconcile reads a Deployment and then scales it to zero through /scale, patching the Deployment with the
-    spec read earlier should restore the original replica count.
-    """
-    create_deployment(server, replicas=3)
-    model = make("attrs", spec=(make("attrs", replicas=(int, REQUIRED)), REQUIRED))
-
-    async def act(_, context):
-        deployment = await context.get(DEPLOYMENTS, "d", model=model)
-        await context.patch_object(DEPLOYMENTS, "d", {"spec": {"replicas": 0}}, subresource="scale")
-        await context.patch_object(DEPLOYMENTS, "d", {"spec": deployment.spec})
-
-    await once(server, act)
-    assert server.objects(DEPLOYMENTS)[0]["spec"] == {"replicas": 3}
-
-
-async def test_original_spec_restores_a_field_that_two_clients_set_to_one_value(server):
-    """When a reconcile sets `spec.size` to 2 and then patches with the original spec, the original size should be
-    restored, even if another client had set the size to 2 first.
-    """
-
-    async def act(site, context):
-        edit(server, spec={"size": 2, "weight": 2})
-        await asyncio.sleep(1)
-        await context.patch({"spec": {"size": 2}})
-        await context.patch({"spec": site.spec})
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
-    assert [json.loads(one.body)["spec"]["size"] for one in server.requests if one.verb == "patch"] == [INITIAL["size"]]
-
-
-async def test_writing_an_earlier_spec_restores_only_fields_the_reconcile_removed(server):
-    """When a reconcile patches with a spec that it read earlier, `Context.patch` should undo only the reconcile's own
-    changes. A field that the reconcile removed should return, but not one that another client removed.
-    """
-
-    async def act(_, context):
-        await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"limit": 5}})
-        site = await context.get(WEBSITES, "a", model=Site)
-        with server.drop_events():
-            edit(server, spec={"ports": None})
-            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"size": 1}})
-            await context.patch({"spec": site.spec})
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == {"size": 1, "weight": 1, "limit": 5}
-
-
 @pytest.mark.parametrize("replace", [True, False])
 @pytest.mark.parametrize("stored", [None, {"phase": "New"}])
 async def test_writing_an_earlier_status_keeps_a_condition_set_in_between(server, replace, stored):
@@ -253,41 +167,19 @@ async def test_writing_an_earlier_status_keeps_a_condition_set_in_between(server
 # ---------------------------------------------------------------------- writes with an unknown outcome
 
 
-@pytest.mark.parametrize("name", ["a", "b"])
-async def test_retried_reconcile_sends_the_same_patch(server, name):
-    """When a reconcile changes one field of a spec parsed into an attrs class and its patch gets a 503, the retried
-    reconcile should again send only that field. None of the class's defaults should be sent.
-    """
-    create(server, {"size": 1})
-    server.create(WEBSITES, website("b"))
-    server.faults.add(match("patch"), UNAVAILABLE)
-
-    async def reconcile(site, context):
-        if site.metadata.name == "a":
-            spec = (site if name == "a" else informer.lister.get("shop/b")).spec
-            await context.patch_object(WEBSITES, name, {"spec": evolve(spec, size=2)})
-
-    async with managing(server.api_client()) as manager:
-        informer = manager.factory.informer(WEBSITES, model=Site)
-        manager.controller(informer, reconcile)
-        await asyncio.sleep(30)
-    sent = [json.loads(one.body)["spec"] for one in server.requests if one.method == "PATCH"]
-    assert sent == [{"size": 2}] * 2
-
-
-async def test_writing_the_original_spec_undoes_only_the_fields_of_a_failed_patch(server):
-    """When a reconcile's patch takes effect despite a 503, patching again with the original spec should undo that
+async def test_writing_the_original_status_undoes_only_the_fields_of_a_failed_patch(server):
+    """When a reconcile's patch takes effect despite a 503, patching again with the original status should undo that
     change and keep other clients' changes.
     """
 
     async def act(site, context):
         server.faults.add(match("patch"), UNAVAILABLE)
         with pytest.raises(ApiError, match="503"):
-            await context.patch({"spec": evolve(site.spec, size=2)})
-        edit(server, spec={"size": 2, "weight": 2})
-        await context.patch({"spec": site.spec})
+            await context.patch_status(evolve(site.status, size=2))
+        edit(server, status={"size": 2, "weight": 2})
+        await context.patch_status(site.status)
 
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+    assert (await reconciled_status(server, Site, INITIAL, act))["status"] == INITIAL | {"weight": 2}
 
 
 # ---------------------------------------------------------------------- which model has read it
@@ -298,31 +190,14 @@ async def test_list_items_keep_undeclared_fields_however_the_list_key_is_spelled
     """When a list is patched with attrs objects, its items should keep the fields that the attrs class lacks, whether
     the list is named `allowedCIDRs`, `allowed_cidrs` or a similar variant.
     """
-    spec = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
+    status = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
 
     async def act(site, context):
-        site.spec.allowed_cidrs[0].image = "web:2"
-        await context.patch({"spec": {key: site.spec.allowed_cidrs}})
+        site.status.allowed_cidrs[0].image = "web:2"
+        await context.patch_status({key: site.status.allowed_cidrs})
 
-    found = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {key: [WEB]}, act)
-    assert found["spec"] == {key: [WEB | {"image": "web:2"}]}
-
-
-async def test_patch_keeps_undeclared_fields_if_the_informer_uses_another_class(server):
-    """When a reconcile patches a container's image using an attrs class that has no `args` field, the container should
-    keep its args, even if the informer decodes only the Deployment's metadata.
-    """
-    create_deployment(server, containers=[WEB])
-    spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
-    large = make("attrs", metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
-
-    async def act(_, context):
-        deployment = await context.get(DEPLOYMENTS, "d", model=large)
-        deployment.spec.containers[0].image = "web:2"
-        await context.patch_object(DEPLOYMENTS, "d", deployment)
-
-    await run(server, Site, act, {DEPLOYMENTS: make("attrs", metadata=(Metadata, REQUIRED))})
-    assert server.objects(DEPLOYMENTS)[0]["spec"]["containers"] == [WEB | {"image": "web:2"}]
+    found = await reconciled_status(server, make("attrs", status=(status, REQUIRED)), {key: [WEB]}, act)
+    assert found["status"] == {key: [WEB | {"image": "web:2"}]}
 
 
 # ---------------------------------------------------------------------- results of `decode`
@@ -408,34 +283,3 @@ async def test_json_patch_replaces_a_map_that_decode_has_emptied(server):
 
     await once(server, act, lambda manager, _: manager.factory.informer(CONFIG_MAPS, decode=without_data))
     assert not server.objects(CONFIG_MAPS)[0].get("data")
-
-
-async def test_writing_the_original_spec_undoes_a_patch_that_timed_out(server):
-    """When a patch times out on the client but takes effect on the server, a second patch with the original spec should
-    restore the old value, instead of being skipped as a no-op.
-    """
-
-    async def act(site, context):
-        edit(server, spec={"weight": 2})
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0):
-                await context.patch({"spec": {"size": 2}})
-        await context.patch({"spec": site.spec})
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
-    assert [json.loads(one.body)["spec"]["size"] for one in server.requests if one.verb == "patch"] == [
-        2,
-        INITIAL["size"],
-    ]
-
-
-async def test_concurrent_spec_patches_keep_both_changes(server):
-    """When concurrent `Context.patch` calls each pass the whole typed spec, one with a new `size` and another with a
-    new `weight`, the object should end up with both changes.
-    """
-
-    async def act(site, context):
-        copies = [evolve(site.spec, size=2), evolve(site.spec, weight=2), site.spec]
-        await asyncio.gather(*(context.patch({"spec": spec}) for spec in copies))
-
-    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"size": 2, "weight": 2}

@@ -7,7 +7,6 @@ import dataclasses
 import enum
 import importlib
 import logging
-import re
 import uuid
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -209,33 +208,6 @@ async def test_empty_metadata_fields_are_not_written(server):
 
 
 NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
-
-
-@pytest.mark.parametrize(
-    ("call", "value", "stored", "warning"),
-    [
-        ("apply", timedelta(minutes=10), "PT600S", r"spec.it is a timedelta.*informer\.Duration\.of"),
-        ("apply", Limits(timedelta(1)), {"maxWait": "P1D"}, "spec.it.maxWait is a timedelta"),
-        (
-            "apply",
-            Limits(Endpoint("n", "i")),
-            {"maxWait": {"node_name": "n", "podIP": "i"}},
-            "spec.it.maxWait.node_name is",
-        ),
-        ("apply", [NAIVE, NAIVE], ["2030-01-02T00:00:00"] * 2, r"spec.it\[0\] is a datetime without a time zone.*UTC"),
-        ("patch_status", NAIVE, "2030-01-02T00:00:00", "status.it is a datetime without a time zone"),
-        ("apply", [float("nan")], [None], r"spec.it\[0\] is NaN"),
-        ("apply", Endpoint("n", "i"), {"node_name": "n", "podIP": "i"}, "spec.it.node_name is .*'json': 'nodeName'"),
-    ],
-)
-async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call, value, stored, warning, caplog):
-    """When `Context.apply` is given a value that Go programs cannot parse, such as a timedelta, it should still send
-    the write and log one warning that names the field. `Context.patch_status` should do the same for a datetime without
-    a time zone.
-    """
-    assert await write(server, call, value, times=3) == stored
-    (text,) = warnings(caplog)
-    assert re.search(rf"in a write to websites\.v1\.example\.test, {warning}", text)
 
 
 @pytest.mark.parametrize(

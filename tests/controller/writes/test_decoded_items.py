@@ -1,4 +1,4 @@
-"""The warning about list items that come from the cache of an informer with `decode=`."""
+"""List items that come from the cache of an informer with `decode=`."""
 
 import asyncio
 from copy import deepcopy
@@ -49,7 +49,7 @@ async def server():
         yield server
 
 
-async def args_after(server, manager, write):
+async def args_after(server, manager, write, image="web:2"):
     """Call `write(context, name)` for both pods, and return the `args` that they then have."""
 
     async def reconcile(context):
@@ -59,7 +59,7 @@ async def args_after(server, manager, write):
     manager.singleton(reconcile)
     await asyncio.sleep(5)
     containers = [server.get(PODS, name, namespace="shop")["spec"]["containers"][0] for name in "ab"]
-    assert [container["image"] for container in containers] == ["web:2"] * 2
+    assert [container["image"] for container in containers] == [image] * 2
     return [container.get("args") for container in containers]
 
 
@@ -68,22 +68,20 @@ def patching(spec_of):
 
 
 @pytest.mark.parametrize("caches_metadata", [False, True])
-async def test_patch_of_decoded_items_causes_one_warning(server, caplog, caches_metadata):
-    """When patches have list items from a `decode` function, it should send them as they are, and advise `edit` once."""
+async def test_patch_of_decoded_items_is_refused(server, caplog, caches_metadata):
+    """When patches have list items from a `decode` function, it should raise, and advise `edit`."""
     async with managing(server.api_client()) as manager:
         pods = manager.factory.informer(PODS, decode=decode).lister
         if caches_metadata:
             manager.factory.informer(PODS, namespace="shop", metadata_only=True)
-        assert (
-            await args_after(server, manager, patching(lambda name: upgraded(pods[f"shop/{name}"]).spec)) == [None] * 2
-        )
-    (message,) = caplog.messages
-    assert "the items of spec.containers lose every field that their class does not declare" in message
-    assert message.endswith("use context.edit")
+        write = patching(lambda name: upgraded(pods[f"shop/{name}"]).spec)
+        assert await args_after(server, manager, write, "web:1") == [["--serve"]] * 2
+    assert "TypeError: the items of spec.containers would lose every field" in caplog.text
+    assert "context.edit" in caplog.text
 
 
-async def test_patch_of_a_stripped_kube_object_causes_the_warning(server, caplog):
-    """When `decode` returns a `KubeObject` without some fields of its items, it should warn about a patch of instances."""
+async def test_patch_of_a_stripped_kube_object_is_refused(server, caplog):
+    """When `decode` returns a `KubeObject` without some fields of its items, it should refuse a patch of instances."""
 
     def strip(obj):
         body = obj.to_dict()
@@ -93,9 +91,8 @@ async def test_patch_of_a_stripped_kube_object_causes_the_warning(server, caplog
     async with managing(server.api_client()) as manager:
         pods = manager.factory.informer(PODS, decode=strip).lister
         write = patching(lambda name: upgraded(decode(pods[f"shop/{name}"])).spec)
-        assert await args_after(server, manager, write) == [None] * 2
-    (message,) = caplog.messages
-    assert "the items of spec.containers lose every field" in message
+        assert await args_after(server, manager, write, "web:1") == [["--serve"]] * 2
+    assert "the items of spec.containers would lose every field" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -113,7 +110,7 @@ async def test_edit_and_dicts_are_silent(server, caplog, write, args):
     assert caplog.messages == []
 
 
-async def test_informer_of_a_drainer_causes_no_warning(server, caplog):
+async def test_informer_of_a_drainer_causes_no_refusal(server, caplog):
     """When only a `Drainer` watches pods, it should not blame a `decode=` that the program never passed."""
     server.pod(*server.nodes(1))
     server.budget("web", 0)

@@ -28,12 +28,11 @@ from tests.controller.operating import (
     website,
     writes,
 )
-from tests.controller.writes.concurrent_edits import INITIAL, site_model
+from tests.controller.writes.concurrent_edits import INITIAL
 from tests.controller.writes.generated_edits import GeneratedEdits, each_form, losing_response
 from tests.controller.writes.stepping import after_writes, before_writes, describe, stepping, touch, warnings
 from tests.controller.writes.test_no_write_is_lost import holding_events
 from tests.models.reading import REQUIRED, make
-from tests.models.writing import run
 
 READY = Condition("Ready", True, "Done")
 RETRY_LATER = faults.status_answer(504, "Timeout", "try again", retry_after=1)
@@ -159,7 +158,13 @@ async def test_deleted_or_recreated_object(shop, status):
         ("a", lambda obj: obj | {"spec": {}}, "status", ValueError, "cannot change spec"),
         ("a", lambda obj: obj.update(spec=obj) or obj, "", ValueError, "circular"),
         ("a", lambda obj: obj["typo"], "", KeyError, "typo"),
-        ("a", lambda obj: obj | {"status": {"conditions": [READY]}}, "status", TypeError, "pass it to patch_status"),
+        (
+            "a",
+            lambda obj: obj | {"status": {"conditions": [READY]}},
+            "status",
+            TypeError,
+            "must be a separate argument",
+        ),
         ("a", dict, "scale", ValueError, "subresource must be"),
         ("", dict, "", ValueError, "empty"),
         ("shop/a", dict, "", ValueError, "not a valid object name"),
@@ -185,18 +190,6 @@ async def test_quarantined_secret(shop):
             await step(lambda context: context.edit(SECRETS, "s", lambda obj: obj, model=model))
         assert "aHVudGVy" not in str(raised.value)
         assert not (await step(lambda context: context.edit(SECRETS, "s", lambda obj: obj | {"data": {}}))).get("data")
-
-
-async def test_later_patch_keeps_the_edit(shop):
-    """When a reconcile patches its own argument after an edit, that should not undo the edit."""
-
-    async def act(site, context):
-        await context.edit(WEBSITES, "a", lambda obj: obj | {"spec": obj["spec"] | {"ports": [1, 2]}})
-        site.spec.size = 5
-        await context.patch({"spec": site.spec})
-
-    spec = (await run(shop, site_model("attrs"), act))["spec"]
-    assert (spec["ports"], spec["size"]) == ([1, 2], 5)
 
 
 async def test_fight_is_detected(shop, caplog):

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
-import logging
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 
 import attrs
@@ -16,7 +15,7 @@ import pytest
 from informer import Duration, Metadata, checks
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
 from tests.controller.writes.stepping import is_write, stepping, warnings
-from tests.controller.writes.test_instances import OWNER, create, replaced
+from tests.controller.writes.test_instances import OWNER, create, create_status
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import run
 from tests.support import PODS
@@ -49,36 +48,6 @@ async def test_micro_time_is_sent_with_six_fractional_digits(server, resource, c
     } == expected
 
 
-@pytest.mark.parametrize(
-    ("value", "mistake"), [(timedelta(minutes=10), "a timedelta"), (NOON.replace(tzinfo=None), "without a time zone")]
-)
-async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog, value, mistake):
-    """When a patch contains a pydantic model with a naive datetime or a timedelta, `Context.patch` should log one
-    warning that names the problem. Go programs cannot parse pydantic's JSON for these values.
-    """
-    create(server, {})
-    spec = make("pydantic", value=(type(value), REQUIRED))(value=value)
-    await once(server, lambda _, context: context.patch({"spec": spec}))
-    (text,) = warnings(caplog)
-    assert mistake in text
-
-
-async def test_struct_with_a_timedelta_is_rejected_unless_the_informer_uses_it(server):
-    """When a patch contains a msgspec Struct with a timedelta, `Context.patch` should raise TypeError, because Go
-    cannot parse "PT2S". The exception is a Struct that the informer decodes into, because the resource then already
-    uses that format.
-    """
-    create(server, {"wait": "PT1S"})
-    spec = make("msgspec", wait=(timedelta, REQUIRED))
-
-    def act(_, context):
-        return context.patch({"spec": spec(wait=timedelta(seconds=2))})
-
-    with pytest.raises(TypeError, match="spec.wait is a timedelta"):
-        await once(server, act)
-    assert (await run(server, make("msgspec", spec=(spec, REQUIRED)), act))["spec"] == {"wait": "PT2S"}
-
-
 @pytest.mark.parametrize("has_model", [True, False])
 async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(server, has_model):
     """When `Context.apply` is given a msgspec Struct with a None field, it should omit that field if the controller's
@@ -94,22 +63,12 @@ async def test_none_in_an_applied_struct_is_omitted_only_by_a_typed_controller(s
     assert last_body(server)["data"] == ({} if has_model else {"a": None})
 
 
-async def test_empty_finalizers_are_written_only_in_top_level_metadata(server):
-    """When a reconcile patches an object with a copy of that object's typed `Metadata` in which `finalizers` is
-    emptied, the finalizers should be removed. The empty `finalizers` of a pod template in the same patch should not be
-    written.
-    """
-    create(server, {}, finalizers=["a.test/f"])
-
-    async def act(site, context):
-        metadata = replaced(site.metadata, finalizers=())
-        await context.patch({"metadata": metadata, "spec": {"template": {"metadata": Metadata(name="t")}}})
-
-    found = await run(server, make("attrs", metadata=(Metadata, REQUIRED)), act)
-    assert (found["metadata"].get("finalizers") or None, found["spec"]) == (
-        None,
-        {"template": {"metadata": {"name": "t"}}},
-    )
+async def test_empty_fields_of_nested_metadata_are_not_written(server):
+    """When a patch has a pod template with `Metadata`, its empty `finalizers` and other defaults should not be written."""
+    create(server, {})
+    patch = {"spec": {"template": {"metadata": Metadata(name="t")}}}
+    found = await once(server, lambda _, context: context.patch(patch))
+    assert found["spec"] == {"template": {"metadata": {"name": "t"}}}
 
 
 async def test_private_non_init_attribute_is_written_only_with_a_json_key(server):
@@ -134,29 +93,12 @@ async def test_explicit_json_key_is_never_respelled(server):
     """When a dataclass field declares the JSON key `podIP`, a patch should use exactly that key, even if the stored
     object has `PodIP`.
     """
-    create(server, {"PodIP": "old"})
-    spec = dataclasses.make_dataclass("Spec", [("ip", str, dataclasses.field(default="", metadata={"json": "podIP"}))])
-    found = await run(server, make("dataclass", spec=(spec, REQUIRED)), lambda _, c: c.patch({"spec": spec("new")}))
-    assert found["spec"] == {"PodIP": "old", "podIP": "new"}
-
-
-@pytest.mark.parametrize("case", ["given", "copy", "new"])
-async def test_spec_none_removes_the_spec_only_in_the_reconciled_object_or_a_copy(server, case):
-    """When `Context.patch` is given an attrs object with `spec=None`, it should remove the spec only if that is the
-    object that the reconcile received, or one with the same UID. Otherwise None should mean "leave unchanged".
-    """
-    create(server, {"size": 1})
-    model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
-
-    async def act(site, context):
-        if case == "given":
-            site.metadata, site.spec = {"labels": {"a": "b"}}, None
-        else:
-            uid = {"uid": context.object.uid} if case == "copy" else {}
-            site = model(metadata={"labels": {"a": "b"}} | uid)
-        await context.patch(site)
-
-    assert ("spec" not in await run(server, model, act)) == (case in {"given", "copy"})
+    create_status(server, {"PodIP": "old"})
+    status = dataclasses.make_dataclass(
+        "Spec", [("ip", str, dataclasses.field(default="", metadata={"json": "podIP"}))]
+    )
+    found = await run(server, make("dataclass", kind=(str, "")), lambda _, c: c.patch_status(status("new")))
+    assert found["status"] == {"PodIP": "old", "podIP": "new"}
 
 
 async def test_singleton_patch_changes_only_the_field_that_was_set(server):
@@ -164,43 +106,38 @@ async def test_singleton_patch_changes_only_the_field_that_was_set(server):
     just one spec field, the resource should keep its other spec fields and its finalizers.
     """
     create(server, {"size": 1}, finalizers=["a.test/f"])
-    server.create(WEBSITES, website("b", MaxReplicas=9))
-    spec = make("attrs", max_replicas=(int, 0))
+    spec = make("attrs", replicas=(int, 0))
     model = make("attrs", metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
 
     async def scale(context):
-        patch = model(metadata=Metadata(), spec=spec(max_replicas=2))
+        patch = model(metadata=Metadata(), spec=spec(replicas=2))
         await context.patch_object(WEBSITES, "a", patch, namespace="shop")
 
     def setup(manager, _):
-        manager.factory.informer(WEBSITES, namespace="shop", model=model)
         manager.singleton(scale)
 
     await once(server, lambda *_: _nothing(), setup)
     found = server.get(WEBSITES, "a", namespace="shop")
-    assert (found["spec"], found["metadata"]["finalizers"]) == ({"size": 1, "maxReplicas": 2}, ["a.test/f"])
+    assert (found["spec"], found["metadata"]["finalizers"]) == ({"size": 1, "replicas": 2}, ["a.test/f"])
 
 
 async def _nothing():
     pass
 
 
-@pytest.mark.parametrize("target", ["the same kind", "the reconciled object"])
-async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, target):
+async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog):
     """When an informer has parsed a Pod's `hostPID` into the attribute `host_pid` of an attrs class, later patches that
     use this class should spell the key `hostPID`, not `hostPid`.
     """
     create(server, {})
     server.add_resource(PODS)
-    for name, spec in (("with", {"hostPID": True}), ("without", {})):
-        server.create(PODS, {"metadata": {"name": name, "namespace": "shop"}, "spec": spec})
+    server.create(PODS, {"metadata": {"name": "p", "namespace": "shop"}, "spec": {"hostPID": True}})
     spec = make("attrs", host_pid=(bool, False))
-    resource, name = (PODS, "without") if target == "the same kind" else (WEBSITES, "a")
 
     def setup(manager, _):
         manager.factory.informer(PODS, model=make("attrs", spec=(spec, REQUIRED)))
 
-    await once(server, lambda _, context: context.patch_object(resource, name, {"spec": spec(host_pid=True)}), setup)
+    await once(server, lambda _, context: context.patch({"spec": spec(host_pid=True)}), setup)
     assert (last_body(server)["spec"], warnings(caplog)) == ({"hostPID": True}, [])
 
 
@@ -215,19 +152,6 @@ async def test_key_spelling_is_not_learned_from_another_custom_object(server):
     body = {"metadata": {"name": "c"}, "data": spec(max_replicas="2")}
     await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.apply(CONFIG_MAPS, body))
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"maxReplicas": "2"}
-
-
-async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
-    """When the JSON key for a Python attribute is certain, as for `size` or a key seen in another object,
-    `Context.patch` should not log its usual notice that it had to guess the key.
-    """
-    create(server, {})
-    server.create(WEBSITES, website("b", minReplicas=1))
-    spec = make("attrs", "Certain", size=(int, 0), min_replicas=(int, 0))
-    with caplog.at_level(logging.INFO, "informer.models"):
-        patch = {"spec": spec(size=1, min_replicas=2)}
-        await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.patch(patch))
-    assert "guess" not in caplog.text
 
 
 async def test_unset_attribute_is_omitted(server):
@@ -356,28 +280,12 @@ async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
     assert server.get(WEBSITES, "b", namespace="shop")["status"] == {"phase": "Done"}
 
 
-async def test_patch_adds_no_defaults_if_two_informers_use_different_classes(server):
-    """When two informers decode the same resource into different attrs classes, a patch built from the second
-    informer's class should write only the changed field, and none of that class's default values.
-    """
-    create(server, {"size": 1})
-    spec = make("attrs", size=(int, 0), paused=(bool, False))
-
-    def setup(manager, _):
-        manager.factory.informer(WEBSITES, namespace="shop", model=make("attrs", kind=(str, "")))
-        manager.factory.informer(WEBSITES, field_selector="metadata.name=a", model=make("attrs", spec=(spec, REQUIRED)))
-
-    await once(server, lambda _, context: context.patch({"spec": spec(size=2)}), setup)
-    assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}
-
-
 async def test_patch_can_mix_a_plain_dict_with_an_attrs_object(server):
     """When a patch gives `metadata` as a plain dict and `spec` as an attrs object, `Context.patch` should write both."""
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0))
-    model = make("attrs", metadata=(make("attrs", name=(str, "")), REQUIRED), spec=(spec, REQUIRED))
     patch = {"metadata": {"labels": {"a": "b"}}, "spec": spec(size=2)}
-    found = await run(server, model, lambda _, context: context.patch(patch))
+    found = await once(server, lambda _, context: context.patch(patch))
     assert (found["metadata"]["labels"], found["spec"]) == ({"a": "b"}, {"size": 2})
 
 
@@ -414,20 +322,3 @@ async def test_applying_an_edited_copy_in_another_namespace_adds_no_class_defaul
     setup = watching(CONFIG_MAPS, make("attrs", data=(data, REQUIRED)))
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False, adopt=True), setup)
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "2"}
-
-
-async def test_second_patch_adds_no_default_while_the_cache_lags(server):
-    """When a reconcile patches a ConfigMap twice with attrs objects, faster than the cache can update, both patches
-    should write only the field that the caller set, and none of the class's defaults.
-    """
-    create(server, {})
-    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
-    data = make("attrs", a=(str, "default"), b=(str, ""))
-
-    async def act(_, context):
-        with server.drop_events():
-            for value in "23":
-                await context.patch_object(CONFIG_MAPS, "c", {"data": data(b=value)})
-
-    await once(server, act, watching(CONFIG_MAPS, make("attrs", data=(data, REQUIRED))))
-    assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "3"}

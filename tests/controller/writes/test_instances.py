@@ -33,6 +33,11 @@ def create(server, spec: dict[str, Any], **metadata: Any) -> None:
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", **metadata}, "spec": spec})
 
 
+def create_status(server, status: dict[str, Any]) -> None:
+    create(server, {})
+    server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
+
+
 def replaced(instance: Any, **changes: Any) -> Any:
     if hasattr(instance, "model_copy"):
         return instance.model_copy(update=changes)
@@ -48,7 +53,7 @@ def warnings(caplog) -> list[str]:
 def whole(library: str, **more: Any) -> tuple[type, type]:
     """A model with a class of its own for the metadata."""
     nothing = (dict[str, str] | None, None)
-    lists = {"finalizers": (tuple[str, ...], ()), "owner_references": (list[dict[str, Any]] | None, None)}
+    lists = {"finalizers": (tuple[str, ...], ()), "ownerReferences": (list[dict[str, Any]] | None, None)}
     meta = make(library, "Meta", labels=nothing, annotations=nothing, **lists, **more)
     return make(library, metadata=(meta, REQUIRED), spec=(dict[str, Any] | None, None)), meta
 
@@ -57,9 +62,8 @@ def whole(library: str, **more: Any) -> tuple[type, type]:
 
 
 @each_library
-@pytest.mark.parametrize("typed", [True, False])
-async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed):
-    """When `Context.patch` gets a newly constructed model instance that sets only a label, the instance's empty
+async def test_defaults_of_a_new_instance_remove_nothing(server, library):
+    """When `Context.patch` gets a newly constructed instance that sets only a label, the instance's empty
     defaults should not remove the stored spec, finalizers or annotations.
     """
     create(server, {"size": 1}, **KEPT)
@@ -68,30 +72,10 @@ async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed)
     async def act(_, context):
         await context.patch(model(metadata=meta(labels={"new": "1"})))
 
-    await (run(server, model, act) if typed else once(server, act))
+    await once(server, act)
     (found,) = server.objects(WEBSITES)
     assert found["metadata"].items() >= (KEPT | {"labels": {"new": "1"}}).items()
     assert found["spec"] == {"size": 1}
-
-
-@pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
-@pytest.mark.parametrize("in_place", [True, False])
-async def test_fields_cleared_on_a_typed_object_are_removed_by_a_patch(server, library, in_place):
-    """When a reconcile sets `finalizers=()` and `spec=None` on the typed object that it received, or on a copy, passing
-    the result to `Context.patch` should remove both fields on the server.
-    """
-    create(server, {"size": 1}, **KEPT)
-
-    async def act(site, context):
-        if in_place:
-            site.metadata.finalizers, site.spec = (), None
-        await context.patch(
-            site if in_place else replaced(site, metadata=replaced(site.metadata, finalizers=()), spec=None)
-        )
-
-    found = await run(server, whole(library, **({} if in_place else {"uid": (str, "")}))[0], act)
-    assert (found["metadata"].get("finalizers", []), found.get("spec")) == ([], None)
-    assert found["metadata"]["annotations"] == {"a": "b"}
 
 
 async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
@@ -128,39 +112,39 @@ async def test_first_status_is_written_with_its_defaults(server, library):
 
 
 @each_library
-async def test_patching_with_a_whole_typed_spec_keeps_a_concurrent_edit(server, library):
-    """When a reconcile changes only `image` in a typed spec and passes the whole spec to `Context.patch`, another
+async def test_patching_with_a_whole_typed_status_keeps_a_concurrent_edit(server, library):
+    """When a reconcile changes only `image` in a typed status and passes the whole status to `Context.patch_status`, another
     client's concurrent change to `size` should be kept.
     """
-    create(server, {"size": 1, "image": "old"})
-    spec = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None), paused=(bool, False))
+    create_status(server, {"size": 1, "image": "old"})
+    status = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None))
 
     async def act(site, context):
-        server.patch(WEBSITES, "a", {"spec": {"size": 2, "zone": "z"}}, namespace="shop")
+        server.patch(WEBSITES, "a", {"status": {"size": 2, "zone": "z"}}, namespace="shop")
         await asyncio.sleep(1)
-        await context.patch({"spec": replaced(site.spec, image="new")})
+        await context.patch_status(replaced(site.status, image="new"))
 
-    found = await run(server, make(library, spec=(spec, REQUIRED)), act)
-    assert found["spec"] == {"size": 2, "zone": "z", "image": "new"}
+    found = await run(server, make(library, status=(status, REQUIRED)), act)
+    assert found["status"] == {"size": 2, "zone": "z", "image": "new"}
 
 
 @pytest.mark.parametrize("other_client", [False, "just now", "later"])
-async def test_writing_the_original_spec_undoes_the_reconciles_earlier_patch(server, other_client):
-    """When a reconcile changes `spec.size` on the API server and then writes back the typed spec that it originally
-    read, `Context.patch` should restore the original size.
+async def test_writing_the_original_status_undoes_the_reconciles_earlier_patch(server, other_client):
+    """When a reconcile changes `status.size` on the API server and then writes back the typed status that it originally
+    read, `Context.patch_status` should restore the original size.
     """
-    create(server, {"size": 1})
+    create_status(server, {"size": 1})
 
     async def act(site, context):
         if other_client:
-            context.wrote(WEBSITES, server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"))
+            context.wrote(WEBSITES, server.patch(WEBSITES, "a", {"status": {"size": 2}}, namespace="shop"))
             await asyncio.sleep(other_client == "later")
         else:
-            await context.patch({"spec": {"size": 2}})
-        await context.patch({"spec": site.spec})
+            await context.patch_status({"size": 2})
+        await context.patch_status(site.status)
 
-    found = await run(server, make("attrs", spec=(make("attrs", size=(int, 0)), REQUIRED)), act)
-    assert found["spec"] == {"size": 1}
+    found = await run(server, make("attrs", status=(make("attrs", size=(int, 0)), REQUIRED)), act)
+    assert found["status"] == {"size": 1}
 
 
 # ---------------------------------------------------------------------- pydantic's JSON
@@ -217,15 +201,14 @@ async def test_secret_serialized_as_asterisks_is_rejected(server, pydantic):
 # ---------------------------------------------------------------------- what the model does not declare
 
 
-def with_containers(library: str, **declared: Any) -> tuple[type, type]:
+def with_containers(library: str, part: str = "spec", **declared: Any) -> tuple[type, type]:
     container = make(library, "Container", image=(str, REQUIRED), **declared)
-    return make(library, spec=(make(library, containers=(list[container], REQUIRED)), REQUIRED)), container
+    return make(library, **{part: (make(library, containers=(list[container], REQUIRED)), REQUIRED)}), container
 
 
 @each_library
-@pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
-    """When a reconcile edits, reorders and extends a list of typed containers and writes it back, each existing
+async def test_list_items_keep_undeclared_fields(server, library, caplog):
+    """When a reconcile edits, reorders and extends a list of typed containers and applies it, each existing
     container should keep the stored fields that its class does not declare, such as `args`.
     """
     create(server, {"containers": [WEB, PROXY]})
@@ -234,70 +217,28 @@ async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
     async def act(site, context):
         web, proxy = site.spec.containers
         spec = replaced(site.spec, containers=[container(name="new", image="1"), proxy, replaced(web, image="web:2")])
-        body = {"metadata": {"name": "a"}, "spec": spec}
-        await (context.apply(WEBSITES, body, adopt=True) if call == "apply" else context.patch(body))
+        await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": spec}, adopt=True)
 
     found = await run(server, model, act)
     assert found["spec"]["containers"] == [{"name": "new", "image": "1"}, PROXY, WEB | {"image": "web:2"}]
     assert warnings(caplog) == []
 
 
-async def test_patch_object_keeps_container_fields_that_the_users_class_lacks(server):
-    """When containers are decoded into a user's attrs class that lacks some container fields, changing an image with
-    that class and `Context.patch_object` should not erase those fields on the server.
-    """
-    create(server, {"containers": [WEB]})
-    server.create(WEBSITES, website("b", containers=[PROXY]))
-    model, container = with_containers("attrs", name=(str, REQUIRED))
-    patch = {"spec": {"containers": [container(name="proxy", image="proxy:2")]}}
-    await run(server, model, lambda _, context: context.patch_object(WEBSITES, "b", patch))
-    assert server.get(WEBSITES, "b", namespace="shop")["spec"]["containers"] == [PROXY | {"image": "proxy:2"}]
-
-
 async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
-    """When a user's attrs class sorts a spec's containers and does not declare their `args`, patching with that spec
+    """When a user's attrs class sorts a status's containers and does not declare their `args`, patching with that status
     should still leave each container with its own args.
     """
-    create(server, {"containers": [WEB, PROXY]})
-    container = make("attrs", image=(str, REQUIRED))
-    spec = attrs.make_class("Spec", {"containers": attrs.field(converter=lambda all_: sorted(all_, key=repr))})
-    spec.__annotations__ = {"containers": list[container]}
+    create_status(server, {"containers": [WEB, PROXY]})
+    container = make("attrs", name=(str, REQUIRED), image=(str, REQUIRED))
+    status = attrs.make_class("Spec", {"containers": attrs.field(converter=lambda all_: sorted(all_, key=repr))})
+    status.__annotations__ = {"containers": list[container]}
 
     async def act(site, context):
-        site.spec.containers[1].image = "web:2"
-        await context.patch({"spec": site.spec})
+        site.status.containers[1].image = "web:2"
+        await context.patch_status(site.status)
 
-    found = await run(server, make("attrs", spec=(spec, REQUIRED)), act)
-    assert found["spec"]["containers"] == [PROXY, WEB | {"image": "web:2"}]
-
-
-async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplog):
-    """When containers are decoded into a class that lacks `args` and a reconcile renames one, `Context.patch` should
-    warn that its args are lost. Containers are matched by name, so a renamed one counts as new.
-    """
-    create(server, {"containers": [WEB]})
-
-    async def act(site, context):
-        site.spec.containers[0].name = "other"
-        await context.patch(site)
-
-    found = await run(server, with_containers("attrs", name=(str, REQUIRED))[0], act)
-    assert found["spec"]["containers"] == [{"name": "other", "image": "web:1"}]
-    (text,) = warnings(caplog)
-    assert "spec.containers replaces an item that has args, which" in text
-
-
-@each_library
-async def test_patch_warns_if_replacing_a_list_loses_fields(server, library, caplog):
-    """When `Context.patch` replaces a list of containers with instances of a class that has no `args` field and was not
-    used to read the object, it should warn that the existing container's args are lost.
-    """
-    create(server, {"containers": [WEB]})
-    item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
-    await once(server, lambda _, context: context.patch({"spec": {"containers": [item]}}))
-    assert server.objects(WEBSITES)[0]["spec"] == {"containers": [{"name": "web", "image": "web:2"}]}
-    (text,) = warnings(caplog)
-    assert "spec.containers replaces an item that has args, which its class does not declare" in text
+    found = await run(server, make("attrs", status=(status, REQUIRED)), act)
+    assert found["status"]["containers"] == [PROXY, WEB | {"image": "web:2"}]
 
 
 async def test_list_of_plain_dicts_replaces_the_stored_items_completely(server):
@@ -328,11 +269,11 @@ async def test_timestamp_keeps_the_stored_microsecond_format(server):
     """When a stored timestamp has six fractional digits, as a MicroTime does, patching it with a datetime on a whole
     second should write ".000000".
     """
-    create(server, {"at": "2030-01-02T03:04:05.000001Z"})
-    spec = make("attrs", at=(datetime, REQUIRED))
-    patch = {"spec": spec(at=datetime(2031, 1, 1, tzinfo=UTC))}
-    found = await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.patch(patch))
-    assert found["spec"] == {"at": "2031-01-01T00:00:00.000000+00:00"}
+    create_status(server, {"at": "2030-01-02T03:04:05.000001Z"})
+    status = make("attrs", at=(datetime, REQUIRED))
+    patch = status(at=datetime(2031, 1, 1, tzinfo=UTC))
+    found = await run(server, make("attrs", status=(status, REQUIRED)), lambda _, context: context.patch_status(patch))
+    assert found["status"] == {"at": "2031-01-01T00:00:00.000000+00:00"}
 
 
 # ---------------------------------------------------------------------- spelling
@@ -347,25 +288,14 @@ async def test_timestamp_keeps_the_stored_microsecond_format(server):
     ],
 )
 async def test_key_spelling_of_another_object_is_not_copied(server, had, stored, is_guess, caplog):
-    """When `Context.patch` converts a dataclass attribute `max_replicas` to a JSON key, it should use the spelling
+    """When `Context.patch_status` converts a dataclass attribute `max_replicas` to a JSON key, it should use the spelling
     already in the patched object, or else `maxReplicas`. How other objects spell the key should not affect the choice.
     """
-    server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
-    create(server, had)
-    spec = make("dataclass", "Spec", max_replicas=(int, 0))
-    model = make("dataclass", spec=(spec, REQUIRED))
-    found = await run(server, model, lambda _, context: context.patch({"spec": spec(max_replicas=2)}))
-    assert found["spec"] == {stored: 2}
-    guess = "spec.maxReplicas is a guess at the key of Spec.max_replicas, and other objects have 'MaxReplicas'"
+    server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "status": {"MaxReplicas": 9}})
+    create_status(server, had)
+    status = make("dataclass", "Spec", max_replicas=(int, 0))
+    model = make("dataclass", status=(status | None, None))
+    found = await run(server, model, lambda _, context: context.patch_status(status(max_replicas=2)))
+    assert found["status"] == {stored: 2}
+    guess = "status.maxReplicas is a guess at the key of Spec.max_replicas, and other objects have 'MaxReplicas'"
     assert [guess in text for text in warnings(caplog)] == [True] * is_guess
-
-
-async def test_patch_logs_when_it_has_to_guess_a_json_key(server, caplog):
-    """When `Context.patch` writes a dataclass attribute `pg_hba` and no existing object shows how its JSON key is
-    spelled, it should log that `pgHba` is a guess.
-    """
-    create(server, {})
-    spec = make("dataclass", "Postgres", pg_hba=(str, ""))
-    with caplog.at_level(logging.INFO, "informer.models"):
-        await run(server, make("dataclass", spec=(spec, REQUIRED)), lambda _, c: c.patch({"spec": spec(pg_hba="a")}))
-    assert "Postgres.pg_hba is written as 'pgHba', which is a guess" in caplog.text

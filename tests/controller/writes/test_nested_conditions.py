@@ -1,16 +1,15 @@
-"""A `Condition` inside a body is sent as it is, and causes one warning for each resource."""
+"""A `Condition` inside a body would replace the other conditions, so it is refused."""
 
 import pytest
 
 from informer.controller import Condition
 from informer.testing import FakeApiServer
-from tests.controller.operating import WEBSITES, website
-from tests.controller.writes.stepping import stepping, warnings
+from tests.controller.operating import WEBSITES, website, writes
+from tests.controller.writes.stepping import stepping
 from tests.crds import GADGETS
 from tests.models.reading import make
 
 READY = Condition("Ready", True, "Published")
-UNCONVERTED = {"type": "Ready", "status": True, "reason": "Published", "message": ""}
 STATUS = {"conditions": [READY]}
 GADGET = {"metadata": {"name": "g"}, "spec": STATUS}
 
@@ -27,6 +26,10 @@ WRITES = {
     "json status": adding(("/status", STATUS)),
     "json list": adding(("/status/conditions", [READY])),
     "json item": adding(("/status/conditions", []), ("/status/conditions/-", READY)),
+    "string status": lambda context: context.patch_status({"conditions": [Condition("Ready", "True", "Published")]}),
+    "apply": lambda context: context.apply(GADGETS, GADGET),
+    "create": lambda context: context.create(GADGETS, GADGET),
+    "edit": lambda context: context.edit(WEBSITES, "a", lambda site: site | {"spec": STATUS}),
     "json several": adding(("/status", STATUS), ("/status/conditions", [READY])),
 }
 
@@ -41,36 +44,22 @@ async def step():
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-async def test_nested_condition_causes_one_warning(step, caplog, write):
-    """When a body has a `Condition` in its list of conditions, it should write that as it is, and warn once."""
-    await step(write)
-    await step(write)
-    assert step.server.objects(WEBSITES)[0]["status"] == {"conditions": [UNCONVERTED]}
-    (line,) = warnings(caplog)
-    assert "is a nested Condition" in line
-
-
-async def test_each_resource_has_its_own_warning(step, caplog):
-    """When different calls nest a `Condition` for two resources, it should warn twice, and name each path."""
-    for write in [*WRITES.values(), lambda context: context.apply(GADGETS, GADGET)]:
+async def test_nested_condition_is_refused(step, write):
+    """When a body has a `Condition` in its list of conditions, it should raise, show the right call, and write nothing."""
+    with pytest.raises(TypeError, match=r"is a Condition.*patch_status\(\{\}, condition\)"):
         await step(write)
-    first, second = warnings(caplog)
-    assert f"{WEBSITES}, status.conditions[0] is a nested Condition" in first
-    assert f"{GADGETS}, spec.conditions[0] is a nested Condition" in second
+    assert writes(step.server) == []
 
 
-@pytest.mark.parametrize(("status", "count"), [(False, 1), (None, 1), ("True", 0)])
-async def test_only_a_string_status_is_silent(step, caplog, status, count):
-    """When a nested `Condition` has a status that is a string already, it should not warn."""
-    await step(lambda context: context.patch_status({"conditions": [Condition("Ready", status, "Published")]}))
-    assert len(warnings(caplog)) == count
+@pytest.mark.parametrize("status", [0, 1, "", "true", "Ready", []])
+def test_status_that_kubernetes_does_not_know_is_refused(status):
+    """When the status of a `Condition` would not be stored as True, False or Unknown, it should raise."""
+    with pytest.raises(TypeError, match="must be True, False, or None"):
+        Condition("Ready", status, "Published")
 
 
-async def test_other_uses_get_no_such_warning(step, caplog):
-    """When a `Condition` is an argument, an ordinary field, the status or part of an edit, it should add no warning."""
-    await step(lambda context: context.patch_status({"lastCheck": READY}, READY))
-    with pytest.raises(TypeError, match="an edit cannot write a Condition"):
-        await step(lambda context: context.edit(WEBSITES, "a", lambda site: site | {"spec": STATUS}))
-    await step(lambda context: context.patch_status(READY))
-    (line,) = warnings(caplog)
-    assert "a Condition is given as the status" in line
+@pytest.mark.parametrize("status", ["True", "False", "Unknown"])
+async def test_status_may_be_a_string(step, status):
+    """When the status of a `Condition` is one of the three strings, it should be stored as it is."""
+    await step(lambda context: context.patch_status({}, Condition("Ready", status, "Published")))
+    assert step.server.objects(WEBSITES)[0]["status"]["conditions"][0]["status"] == status

@@ -194,22 +194,25 @@ async def test_replacing_the_status_resets_fields_left_at_their_defaults(server,
     assert warnings(caplog) == []
 
 
-@libraries
 @with_and_without_a_model
 @both_methods
-async def test_status_patch_warns_that_unset_fields_keep_their_stored_values(server, caplog, library, typed, through):
-    """When a reconcile patches the status with a model that omits unset fields, as pydantic does, and leaves `ready`
-    unset, a stored `ready: true` should remain. The library should warn, since the caller may expect the default of
-    False.
-    """
+async def test_unset_pydantic_fields_keep_their_stored_values(server, typed, through):
+    """When the status is patched with a pydantic model that leaves `ready` unset, a stored `ready: true` should remain."""
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
-    cls = status_class(library)
+    cls = status_class("pydantic")
     await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
     assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
-    ready, url = warnings(caplog)
-    assert "status.ready keeps its stored value" in ready
-    assert "replace=True" in ready
-    assert ("status.url" in url, "a.test" in url) == (True, False)
+
+
+@with_and_without_a_model
+@both_methods
+async def test_omitted_default_that_differs_from_the_stored_value_is_refused(server, typed, through):
+    """When a Struct omits a default although another value is stored, it should raise and name `replace=True`."""
+    server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
+    cls = status_class("msgspec")
+    with pytest.raises(ValueError, match=r"status\.ready.*replace=True"):
+        await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
+    assert status_of(server, WEBSITES) == RUNNING
 
 
 @libraries
@@ -224,7 +227,7 @@ async def test_no_warning_if_an_unset_status_field_already_has_its_default_value
 
 
 @pytest.mark.parametrize("replace", [True, False])
-async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
+async def test_nested_unset_default_is_written_only_with_replace(server, replace):
     """When `status.dns.ready` is True on the API server and a nested pydantic model leaves it unset,
     `Context.patch_status` should reset the field to its default of False only with `replace=True`.
     """
@@ -233,8 +236,6 @@ async def test_nested_unset_default_is_written_only_with_replace(server, caplog,
     cls = make("pydantic", "Status", dns=(dns | None, None))
     await write_status(server, cls, cls(dns=dns(name="a")), typed=True, replace=replace)
     assert status_of(server, WEBSITES) == {"dns": {"name": "a", "ready": not replace, "signed": not replace}}
-    named = [text.partition(" keeps")[0].rpartition(" ")[2] for text in warnings(caplog)]
-    assert named == ([] if replace else ["status.dns.ready", "status.dns.signed"])
 
 
 async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
@@ -245,18 +246,6 @@ async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
     cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
     await write_status(server, cls, cls("Failed"), typed=False, replace=True)
     assert status_of(server, WEBSITES) == {"phase": "Failed", "ready": True}
-
-
-async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
-    """When `Context.patch_status` is given a pydantic model that leaves `ready` unset, it should warn that the field
-    keeps its stored value, even if that value is stored under the alias `isReady`.
-    """
-    pydantic = pytest.importorskip("pydantic")
-    server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")
-    ready = pydantic.Field(False, validation_alias=pydantic.AliasChoices("ready", "isReady"))
-    cls = pydantic.create_model("Status", url=(str, ""), ready=(bool, ready), phase=(str, ""))
-    await write_status(server, cls, cls(phase="Failed"), typed=False)
-    assert ["status.ready" in text for text in warnings(caplog)] == [True]
 
 
 async def test_observed_generation_comes_from_the_patched_object(server):
@@ -278,23 +267,18 @@ class Summary(Condition):
     url: str = "u"
 
 
-@pytest.mark.parametrize("further", [[], [Condition("Scaled", True, "Done")]])
-@pytest.mark.parametrize(
-    ("status", "fields", "count"),
-    [
-        (READY, FLAT, 1),
-        (Summary(**FLAT), FLAT | {"url": "u"}, 1),
-        (attrs.make_class("Condition", [*FLAT])(**FLAT), FLAT, 0),
-        (FLAT, FLAT, 0),
-    ],
-    ids=["Condition", "subclass", "own class", "dict"],
-)
-async def test_condition_as_the_status(server, caplog, status, fields, count, further):
-    """When a status looks like a condition, it should be written as it is, with one warning if it is a `Condition`."""
+@pytest.mark.parametrize("status", [attrs.make_class("Condition", [*FLAT])(**FLAT), FLAT], ids=["own class", "dict"])
+async def test_status_that_only_looks_like_a_condition(server, status):
+    """When a status has the fields of a condition but is no `Condition`, it should be written as it is."""
     async with stepping(server) as step:
-        for _ in range(2):
-            await step(lambda context: context.patch_status(status, *further))
-    stored = status_of(server, WEBSITES)
-    assert [one["type"] for one in stored.pop("conditions", [])] == [one.type for one in further]
-    assert stored == fields
-    assert ["patch_status({}, condition)" in line for line in warnings(caplog)] == [True] * count
+        await step(lambda context: context.patch_status(status))
+    assert status_of(server, WEBSITES) == FLAT
+
+
+@pytest.mark.parametrize("status", [READY, Summary(**FLAT)], ids=["Condition", "subclass"])
+async def test_condition_as_the_status_is_refused(server, status):
+    """When a `Condition` is passed as the status, it should raise and show the right call."""
+    async with stepping(server) as step:
+        with pytest.raises(TypeError, match=r"status is a Condition.*patch_status\(\{\}, condition\)"):
+            await step(lambda context: context.patch_status(status))
+    assert step.requests == ""

@@ -1,4 +1,4 @@
-"""`InstancePatch`: a merge patch that knows which of its fields the caller has not changed."""
+"""`InstanceBody` and `InstancePatch`: encoded bodies that know how their fields came from instances."""
 
 from __future__ import annotations
 
@@ -7,12 +7,23 @@ from typing import Any
 
 from informer.codec.json_equality import same_json
 from informer.controller.writes.baseline import Baseline
+from informer.controller.writes.conditions import CONDITIONS
 from informer.controller.writes.noop.merge_patch import value_at, with_value
 from informer.core.objects import KubeObject
 from informer.core.problems import Path
 
 
-class InstancePatch(dict[str, Any]):
+class InstanceBody(dict[str, Any]):
+    """A body that was encoded from instances.
+
+    Attributes:
+        has_guessed_keys: The library has derived a key from an attribute's name, so the schema may spell it differently.
+    """
+
+    has_guessed_keys = False
+
+
+class InstancePatch(InstanceBody):
     """A merge patch that was encoded from model instances.
 
     A status is sent in full, so that its defaults are written too. Whether one of its unchanged fields would undo
@@ -20,7 +31,7 @@ class InstancePatch(dict[str, Any]):
 
     Attributes:
         passed_on: For each field that is sent although the caller has not changed it, the stored value that was read.
-        has_instance_metadata: The metadata came along with an instance, and was not given as a dict.
+        has_empty_conditions: The status had an empty list of conditions, which is sent only if none is stored.
     """
 
     def __init__(
@@ -28,22 +39,22 @@ class InstancePatch(dict[str, Any]):
         fields: Mapping[str, Any],
         passed_on: Mapping[Path, Any],
         baseline: Baseline | None = None,
-        *,
-        has_instance_metadata: bool,
     ) -> None:
         super().__init__(fields)
         self.passed_on = passed_on
-        self.has_instance_metadata = has_instance_metadata
+        self.has_empty_conditions = False
         self._baseline = baseline
 
     def without_outdated(self, state: KubeObject) -> dict[str, Any]:
         """Return the patch without the passed-on fields that another client has changed in a newer state."""
         patch: dict[str, Any] = self
-        stored = state.to_dict() if self.passed_on else {}
+        stored = state.to_dict() if self.passed_on or self.has_empty_conditions else {}
         for path, value in self.passed_on.items():
             newer = value_at(stored, path)
             if not same_json(newer, value) and not self._is_own_value(path, newer):
                 patch = with_value(patch, path, None)
+        if self.has_empty_conditions and value_at(stored, CONDITIONS) is None:
+            patch = with_value(patch, CONDITIONS, [])  # the schema or the model may require the field
         return patch
 
     def _is_own_value(self, path: Path, value: Any) -> bool:

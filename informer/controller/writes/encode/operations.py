@@ -8,7 +8,8 @@ from typing import Any
 from attrs import frozen
 
 from informer.codec.json_patch import Operation, Steps, steps_of
-from informer.controller.writes.encode.body import encode_values
+from informer.controller.writes.encode.body import encode_values, reject_read_classes
+from informer.controller.writes.encode.instance_patch import InstanceBody
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.core.resource import Resource
 
@@ -31,11 +32,13 @@ class Operations:
         items: The operations, with only JSON types in them.
         written: The paths at which the operations set or remove a value.
         mentioned: All paths in the operations, including those that are only read.
+        has_guessed_keys: A value has a key that the library has derived from an attribute's name.
     """
 
     items: Sequence[Operation]
     written: Sequence[Steps]
     mentioned: Sequence[Steps]
+    has_guessed_keys: bool = False
 
     @property
     def without_tests(self) -> list[Operation]:
@@ -60,7 +63,8 @@ def encode_operations(reconcile: ReconcileWriter, resource: Resource, given: obj
     """Return a validated deep copy of the caller's operations.
 
     Raises:
-        TypeError: They are not a list of dicts, or a value has no JSON form.
+        TypeError: They are not a list of dicts, a value has no JSON form, or an instance of a class that the resource is
+            read into would replace a stored value.
         ValueError: An operation is unknown or incomplete, or a path is not a JSON pointer.
     """
     if not isinstance(given, Sequence) or isinstance(given, str | bytes):
@@ -70,13 +74,28 @@ def encode_operations(reconcile: ReconcileWriter, resource: Resource, given: obj
         )
     for number, operation in enumerate(given):
         _validate(f"operations[{number}]", operation)
-    items = encode_values(reconcile, resource, {"operations": list(given)})["operations"]
+    encoded = encode_values(reconcile, resource, {"operations": list(given)})
+    items = encoded["operations"]
+    if isinstance(encoded, InstanceBody):
+        reject_read_classes(reconcile, resource, _replacing_values(given))
 
     written = [steps_of(one["path"]) for one in items if one["op"] != "test"]
     written += [steps_of(one["from"]) for one in items if one["op"] == "move"]
     read = [steps_of(one["path"]) for one in items if one["op"] == "test"]
     read += [steps_of(one["from"]) for one in items if one["op"] == "copy"]
-    return Operations(items, written, mentioned=written + read)
+    has_guessed_keys = isinstance(encoded, InstanceBody) and encoded.has_guessed_keys
+    return Operations(items, written, mentioned=written + read, has_guessed_keys=has_guessed_keys)
+
+
+def _replacing_values(operations: Sequence[Operation]) -> list[Any]:
+    """Return the values that may take the place of a stored one. That excludes items that only extend a list."""
+    shortened = {one["path"].rpartition("/")[0] for one in operations if one["op"] == "remove"}
+
+    def extends_list(operation: Operation) -> bool:
+        parent, _, last = operation["path"].rpartition("/")
+        return operation["op"] == "add" and (last == "-" or last.isdecimal()) and parent not in shortened
+
+    return [one["value"] for one in operations if one["op"] in {"add", "replace"} and not extends_list(one)]
 
 
 def _validate(name: str, operation: Any) -> None:

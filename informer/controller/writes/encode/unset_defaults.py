@@ -1,26 +1,25 @@
-"""Handle the fields of a status instance that still have their default and would be left out of the patch.
+"""Handle the fields that a status instance leaves out of its merge patch, so that they keep their stored values.
 
-pydantic records which fields the caller has set, and a msgspec Struct with `omit_defaults=True` omits its defaults. A
-merge patch of such an instance keeps the stored values of the other fields. That allows filling in a status step by
-step, but it also means that `Status(phase="Failed")` does not reset a stored `ready: true`.
+pydantic records which fields the caller has set, and a patch has only those. That allows filling in a status step by
+step. A msgspec Struct with `omit_defaults=True` omits its defaults, and a map lacks the keys that were deleted from it.
+Neither shows whether the caller wants the stored value to stay.
 
-With `replace=True`, `include_defaults` adds those fields to the patch. Without it, `stale_fields` finds the ones to
-warn about.
+With `replace=True`, `include_defaults` adds the omitted fields to the patch. Without it, `reject_unsent_removals` raises
+where the caller's intent is unclear.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection
 from typing import Any
 
 import msgspec
 
-from informer.codec.json_equality import canonical_json
-from informer.core.problems import Path
+from informer.codec.json_equality import same_json
+from informer.controller.writes.conditions import CONDITIONS
+from informer.core.problems import Path, path_text
 from informer.models.encoded import EncodedInstance
-
-_CONDITIONS = ("status", "conditions")
-"""This field is exempt. Its items are set through `Condition` arguments, and some belong to other controllers."""
+from informer.models.position import Position, is_comparable, key_in, with_stored_map_keys
 
 
 def include_defaults(written: Any, path: Path = ("status",)) -> None:
@@ -28,40 +27,49 @@ def include_defaults(written: Any, path: Path = ("status",)) -> None:
     if not isinstance(written, dict):
         return
     if isinstance(written, EncodedInstance):
-        written.unset = {key for key in written.unset if (*path, key) == _CONDITIONS}
+        written.unset = {key for key in written.unset if (*path, key) == CONDITIONS}
         for key in _omitted_by_msgspec(written):
-            if (*path, key) != _CONDITIONS:
+            if (*path, key) != CONDITIONS:
                 written[key] = None  # such a class represents a default by the absence of the field
     for key, value in written.items():
         include_defaults(value, (*path, key))
 
 
-def stale_fields(written: Any, read: Any, stored: Any, path: Path = ("status",)) -> Iterator[tuple[type, Path]]:
-    """Yield the class and path of each omitted default for which the server will keep a different value.
-
-    Args:
-        written: The encoded status, or the part of it at `path`.
-        read: The stored value after a round trip through the model, or None if no model has read it.
-        stored: The stored value.
-        path: The path of these values in the object.
-    """
-    if not (isinstance(written, dict) and isinstance(stored, dict)):
+def reject_unsent_removals(at: Position, *, in_instance: bool = False) -> None:
+    """Raise ValueError if an instance lacks a stored map key or an omitted default, which a merge patch would keep."""
+    if not (isinstance(at.written, dict) and isinstance(at.stored, dict)):
         return
+    if isinstance(at.read, EncodedInstance) and not is_comparable(at):
+        at = at._replace(read=None)  # it has another class
+    path, written, read, stored = with_stored_map_keys(at)
     read = read if isinstance(read, dict) else {}
-    defaults: dict[str, Any] = {}
+
+    lacking: list[str] = []
+    unset: Collection[str] = ()
     if isinstance(written, EncodedInstance):
-        defaults = {key: written[key] for key in written if key in written.unset} | _omitted_by_msgspec(written)
-        for key, default in defaults.items():
-            stored_value = stored.get(written.key_in(stored, key) or key)
-            if stored_value is None or (*path, key) == _CONDITIONS:
-                continue
-            # The model may normalize a value, so either spelling can show that it equals the default.
-            spellings = {canonical_json(stored_value), canonical_json(read.get(key, stored_value))}
-            if canonical_json(default) not in spellings:
-                yield type(written.instance), (*path, key)
-    for key, value in written.items():
-        if key not in defaults:
-            yield from stale_fields(value, read.get(key), stored.get(key), (*path, key))
+        in_instance = True
+        unset = written.unset
+        lacking = _reset_defaults(written, read, stored)
+    elif in_instance:
+        lacking = [key for key in read if key not in written]
+    for key in lacking:
+        if stored.get(key) is not None and (*path, key) != CONDITIONS:
+            raise ValueError(
+                f"this patch would keep the stored {path_text((*path, key))}, although the instance lacks it."
+                " To remove it, pass replace=True. To keep it, patch a dict of only the fields to set"
+            )
+    for key in written.keys() - unset:
+        field = Position((*path, key), written[key], read.get(key), stored.get(key_in(written, stored, key)))
+        reject_unsent_removals(field, in_instance=in_instance)
+
+
+def _reset_defaults(written: EncodedInstance, read: dict[str, Any], stored: dict[str, Any]) -> list[str]:
+    """Return the keys that a Struct omits as defaults, although the stored object has other values."""
+    defaults = _omitted_by_msgspec(written)
+    if isinstance(read, EncodedInstance):
+        return [key for key in defaults if key in read]
+    # In a class that no model reads, a default of None is the usual way to leave a field out of a patch.
+    return [key for key, value in defaults.items() if value is not None and not same_json(value, stored.get(key))]
 
 
 def _omitted_by_msgspec(encoded: EncodedInstance) -> dict[str, Any]:

@@ -16,12 +16,14 @@ from typing import Any
 
 from informer.codec.json_equality import canonical_json
 from informer.controller.writes.encode.change import Change
+from informer.controller.writes.noop import merge_patch
 from informer.controller.writes.reconcile_writer import ReconcileWriter, may_have_been_stored
-from informer.controller.writes.send.request import Request, patch_verb
+from informer.controller.writes.send.request import patch_verb
 from informer.controller.writes.send.results import object_id
 from informer.controller.writes.verb import Attempt, Base
+from informer.controller.writes.verbs.ignored_fields import has_status_subresource
 from informer.controller.writes.verbs.patch import MergePatch
-from informer.controller.writes.verbs.status import PATCH_WITHOUT_SUBRESOURCE, ReadingStatusPatch
+from informer.controller.writes.verbs.status import ReadingStatusPatch
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
@@ -35,6 +37,7 @@ class Edit(MergePatch):
     def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, change: Change) -> None:
         super().__init__(reconcile, resource, key, {})
         self._change = change
+        self.validates_fields = True
         # The precondition and the error of a failed request that the server may have stored, or may still store.
         self._in_doubt: tuple[str, ApiError] | None = None
 
@@ -53,7 +56,6 @@ class Edit(MergePatch):
         self._reject_repetition(attempt.before)
         obj = self.reconcile.writer.kind_of.with_type_meta(self.resource, attempt.before)
         patch = self._change.encode(self.reconcile, self.resource, obj)
-        self._reject_ignored_fields(patch)
         if "ownerReferences" in patch.get("metadata", ()):
             self.reconcile.history.add_owners(obj)
         self.digest = hash((self.subresource, canonical_json(patch)))
@@ -69,13 +71,13 @@ class Edit(MergePatch):
             message = f"the edit of {self.resource} {self.key} may have been stored: {error.message}"
             raise ApiError(message, status=error.status, reason=error.reason) from error
 
-    def _reject_ignored_fields(self, patch: Mapping[str, Any]) -> None:
-        ignored = patch.keys() - {"status"} if self.subresource else patch.keys() & {"status"}
-        if ignored:
+    async def reject_ignored_fields(self, attempt: Attempt) -> None:
+        """Require the status to be changed through its subresource if the kind has one, and nothing else."""
+        ignored = attempt.body.keys() - {"status"} if self.subresource else attempt.body.keys() & {"status"}
+        if ignored and (self.subresource or await has_status_subresource(self)):
             raise ValueError(
                 f"this edit cannot change {min(ignored)}; change the status in an edit with"
-                ' subresource="status", and everything else in an edit without it.'
-                f" If the CRD has no status subresource, {PATCH_WITHOUT_SUBRESOURCE}"
+                ' subresource="status", and everything else in an edit without it'
             )
 
     async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
@@ -87,11 +89,6 @@ class Edit(MergePatch):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Check nothing, because the function has seen the lists of the state in the precondition."""
-
-    async def request(self, attempt: Attempt) -> Request:
-        """Ask the server to reject a field that it would prune, such as one whose key was guessed wrongly."""
-        request = await super().request(attempt)
-        return request._replace(query={"fieldValidation": "Strict"})
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
         """Retry a conflict, and remember a request whose outcome is unknown."""
@@ -107,3 +104,8 @@ class Edit(MergePatch):
 
 class StatusEdit(Edit, ReadingStatusPatch):
     """An edit of the status subresource."""
+
+    async def prepare(self, attempt: Attempt) -> None:
+        """Note the edited fields, so that a later status patch notices an instance that has their old values."""
+        for baseline in self.reconcile.baselines.of(self.resource, self.key):
+            baseline.edited.update(path for path, _ in merge_patch.leaves(attempt.body))

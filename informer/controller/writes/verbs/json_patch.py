@@ -47,6 +47,7 @@ class _JsonPatch(MergePatch):
         self._verified: KubeObject | None = None
         super().__init__(reconcile, resource, key, {})
         self.digest = hash((self.subresource, canonical_json(operations.items)))
+        self.validates_fields = operations.has_guessed_keys
 
     # ------------------------------------------------------------------ predicting the result
 
@@ -124,6 +125,17 @@ class _JsonPatch(MergePatch):
         if result is None:
             return False  # the server must get the chance to reject the patch
         return json_equal(result, state.to_dict()) or self._was_futile(state, patch)
+
+    # ------------------------------------------------------------------ stage 3: check the fields
+
+    def _may_write(self, field: Steps) -> bool:
+        return self._operations.may_write(field)
+
+    def _changes(self, state: KubeObject, field: Steps) -> bool:
+        result = self._result(state)
+        if result is None:
+            return any(path[: len(field)] == field for path in self._operations.written)
+        return not json_equal(merge_patch.value_at(result, field), merge_patch.value_at(state.to_dict(), field))
 
     # ------------------------------------------------------------------ stage 3: check ownership
 
