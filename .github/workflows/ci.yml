@@ -28,6 +28,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade test runs earlier releases
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"

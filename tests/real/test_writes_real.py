@@ -368,7 +368,7 @@ async def test_role_with_only_the_write_verbs_is_sufficient(core: Cluster, place
     async with during_a_run(api, OWNERS, place.name) as (context, _):
         await place.patch(OWNERS, "a", {"metadata": {"labels": {"a": "b"}}})
         await context.patch_status({}, Condition("Ready", True, "Done"))
-        assert owners(await context.apply(CONFIG_MAPS, config_map("helm"))) == ["a"]
+        assert owners(await context.apply(CONFIG_MAPS, config_map("helm"), adopt=True)) == ["a"]
         assert owners(await context.apply(CONFIG_MAPS, config_map(ownerReferences=parent))) == ["parent"]
         await place.collector_has_seen(CONFIG_MAPS)
         await core.kubectl("delete", "secret", "parent", "-n", place.name, "--cascade=orphan")

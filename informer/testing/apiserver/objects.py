@@ -298,7 +298,7 @@ class Objects:
             return True, self.create(served, key[0], config, options, applied=True)
         old = served.get(key)
         before = old.copy()
-        self._check_update(served, old, meta, options)
+        given_meta = dict(meta)
         owners = Ownership.read(before["metadata"].get("managedFields") or [], built_in=served.built_in is not None)
         if not before["metadata"].get("managedFields"):
             first = Manager(BEFORE_FIRST_APPLY, "Update", served.api_version, options.subresource)
@@ -313,6 +313,7 @@ class Objects:
             merged = owners.apply(before, config, manager, now, force=force)
         except Conflict as conflict:
             raise StatusError(409, "Conflict", str(conflict), details={"causes": conflict.causes}) from None
+        self._check_update(served, old, given_meta, options)  # a conflict over fields comes before the preconditions
         for name in ("spec", "status"):
             if served.built_in is None and name in merged and merged[name] is None:
                 raise api_errors.null_object(served.resource, key[1], served.kind, name)

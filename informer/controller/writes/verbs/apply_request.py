@@ -28,9 +28,11 @@ def applied_body(
         metadata["ownerReferences"] = owners
     elif metadata.get("ownerReferences"):
         del metadata["ownerReferences"]
-    if _needs_marker(reconcile, spec, base):
+    body = {**spec.body, "metadata": metadata}
+    would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
+    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
         metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
-    return {**spec.body, "metadata": metadata}
+    return body
 
 
 async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, *, force: bool) -> Request:
@@ -67,7 +69,7 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
     if reconcile.is_reconciled(spec.resource, spec.key):
         return False
     if spec.manager == creator_name(reconcile):
-        return sets_no_field(spec.body)  # get_or_create restores nothing, so only `delete` needs the evidence
+        return False  # get_or_create restores nothing after an edit
     metadata = spec.body["metadata"]
     has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))
     if spec.manager == reconcile.writer.name:

@@ -1,0 +1,124 @@
+"""An operator that runs on an earlier release, which git supplies, is replaced by the same one on today's library."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer.resources import DEPLOYMENTS, REPLICA_SETS
+from tests.controller.operating import owners
+from tests.docs.pages import ROOT
+from tests.processes import within
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.test_writes_real import Place
+from tests.released.shop_operator import CONFIG_MAPS, LEASES, SHOPS
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+RELEASES = {
+    "shop": "c0b7acd",  # stored format 1
+    "market": "823b52f",  # stored format 2
+    "mall": "3534bf6",  # stored format 3
+    "plaza": "bcac8368",  # 0.10.15, with default arguments
+}
+SHARED = {"routes", "directory", "plan"}
+
+
+@pytest.fixture
+async def place(core: Cluster) -> Place:
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": SHOPS.group,
+        "scope": "Namespaced",
+        "names": {"plural": SHOPS.plural, "kind": SHOPS.kind},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}],
+    }
+    name = f"{SHOPS.plural}.{SHOPS.group}"
+    await core.lock(name)
+    await core.install({"metadata": {"name": name}, "spec": spec}, SHOPS)
+    made = Place(core, await core.namespace())
+    yield made
+    for shop in await made.objects(SHOPS):
+        await core.patch(SHOPS, shop, {"metadata": {"finalizers": None}}, namespace=made.name)
+    await core.delete(LEASES, "shops", namespace="default")
+
+
+@asynccontextmanager
+async def running(core: Cluster, operator: str, library: Path):
+    """Run an operator on the library in a directory, and check that it logs no error."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", f"tests.released.{operator}_operator"),
+        cwd=library,  # which comes first in sys.path
+        env={**os.environ, "KUBECONFIG": str(core.kubeconfig), "PYTHONPATH": str(ROOT)},
+        stderr=asyncio.subprocess.PIPE,
+    )
+    async with within(process, GIVE_UP_SECONDS):
+        yield
+        process.terminate()
+        _, log = await process.communicate()
+    assert "Error" not in log.decode()
+
+
+async def open_shop(place: Place, name: str) -> None:
+    metadata = {"name": name, "namespace": place.name, "labels": {"market": "open"}}
+    await place.cluster.create(SHOPS, {"metadata": metadata, "spec": {"domain": f"{name}.example"}})
+    await place.until(SHOPS, lambda found: "status" in found[name])
+
+
+async def contents(place: Place) -> dict[tuple[str, str], Any]:
+    """Return the identity, owners and content of what the operators write, and of the ReplicaSets, except for the Shop `late`."""
+    return {
+        (resource.plural, name): (
+            one["metadata"]["uid"],
+            owners(one),
+            one.get("data"),
+            one.get("spec"),
+        )
+        for resource in (CONFIG_MAPS, DEPLOYMENTS, REPLICA_SETS)
+        for name, one in (await place.objects(resource)).items()
+        if not name.startswith(("kube-root-ca", "late"))
+    }
+
+
+@pytest.mark.parametrize("operator", RELEASES)
+async def test_operator_keeps_its_objects_after_an_upgrade(core: Cluster, place: Place, tmp_path: Path, operator):
+    """When today's library replaces an earlier release, the operator should change no content and start no rollout,
+    accept a new parent, restore what a person edits while it is down, and clean up.
+    """
+    await core.shell(f"git -C '{ROOT}' archive {RELEASES[operator]} informer eviction | tar -x -C '{tmp_path}'")
+    async with running(core, operator, tmp_path):
+        for name in ("books", "toys"):
+            await open_shop(place, name)
+    deployments = await place.objects(DEPLOYMENTS)
+    await place.until(REPLICA_SETS, lambda found: len(found) == len(deployments))
+    before = await contents(place)
+
+    async with running(core, operator, ROOT):
+        await open_shop(place, "late")
+        await core.delete(SHOPS, "late", namespace=place.name)
+        await place.until(SHOPS, lambda found: "late" not in found)
+
+    assert await contents(place) == before
+
+    async def is_as_before() -> bool:
+        return await contents(place) == before
+
+    for (plural, name), (_, _, data, _) in before.items():
+        if plural == "configmaps" and not name.endswith("-identity"):
+            await core.patch(CONFIG_MAPS, name, {"data": dict.fromkeys(data, "edited")}, namespace=place.name)
+    async with running(core, operator, ROOT):
+        await wait_until(is_as_before)
+        for name in ("books", "toys"):
+            await core.delete(SHOPS, name, namespace=place.name)
+        await place.until(SHOPS, lambda found: not found)
+
+    left = await place.objects(CONFIG_MAPS)
+    assert {name for _, name in before if name.endswith("-record")} <= left.keys()
+    assert not any(left[name].get("data") for name in SHARED & left.keys())
+    assert not any(name.endswith("-archive") for name in await place.objects(DEPLOYMENTS))
