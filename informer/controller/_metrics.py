@@ -30,13 +30,13 @@ class Gauges(NamedTuple):
 
 
 _GAUGE_HELP = {
-    "queue_depth": "The number of objects in the work queue that are waiting for a worker.",
-    "workers": "The maximum number of concurrent reconciles.",
-    "workers_active": "The number of reconciles in progress.",
-    "longest_run_seconds": "How long the oldest reconcile in progress has been running.",
-    "failing_keys": "The number of objects and singletons whose last reconcile raised an exception.",
-    "oldest_failure_seconds": "How long ago the oldest current series of failed reconciles began.",
-    "oldest_terminating_seconds": "The time since the deletionTimestamp of the oldest object that the finalizer holds.",
+    "informer_queue_depth": "The number of objects in the work queue that are waiting for a worker.",
+    "informer_workers": "The maximum number of concurrent reconciles.",
+    "informer_workers_active": "The number of reconciles in progress.",
+    "informer_longest_run_seconds": "How long the oldest reconcile in progress has been running.",
+    "informer_failing_keys": "The number of objects and singletons whose last reconcile raised an exception.",
+    "informer_oldest_failure_seconds": "How long ago the oldest current series of failed reconciles began.",
+    "informer_oldest_terminating_seconds": "The time since the deletionTimestamp of the oldest object that the finalizer holds.",
 }
 
 
@@ -64,10 +64,10 @@ class _Families:
         named: dict[str, list[Gauges]] = {}
         for name, read in [*self.controllers]:
             named.setdefault(name, []).append(read())
-        for index, gauge in enumerate(Gauges._fields):
-            family = GaugeMetricFamily(f"informer_{gauge}", _GAUGE_HELP[gauge], labels=["controller"])
+        for gauge, text in _GAUGE_HELP.items():
+            family = GaugeMetricFamily(gauge, text, labels=["controller"])
             for name, readings in named.items():
-                values = [float(reading[index]) for reading in readings]
+                values = [float(getattr(reading, gauge.removeprefix("informer_"))) for reading in readings]
                 family.add_metric([name], max(values) if gauge.endswith("_seconds") else sum(values))
             yield family
 
