@@ -11,6 +11,7 @@ from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.noop.merge_patch import targeted_values
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
+from informer.core.versions import is_older
 
 
 @define(eq=False, repr=False)  # Error trackers record the repr, and `fields` may hold a Secret's values.
@@ -58,6 +59,10 @@ class OwnChanges:
         """Return the attempts to write an object, oldest first."""
         return self._by_object.get((resource, key), ())
 
+    def since(self, resource: Resource, state: KubeObject) -> list[OwnChange]:
+        """Return the attempts that may have been stored after a state, oldest first."""
+        return [change for change in self.of(resource, state.key) if _may_follow(change, state)]
+
     def last_version(self, resource: Resource, state: KubeObject) -> str:
         """Return the resourceVersion that our writes have led to from a state, with no known write by anyone else."""
         version = state.resource_version
@@ -74,3 +79,11 @@ class OwnChanges:
             if generations == [generation, generation + 1] and change.has_changed_spec():
                 generation += 1
         return generation
+
+
+def _may_follow(change: OwnChange, state: KubeObject) -> bool:
+    """Return whether an attempt may have been stored after a state."""
+    if change.after is None:
+        return True
+    version = change.after.resource_version
+    return version != state.resource_version and not is_older(version, state.resource_version)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Literal
 
 import pytest
@@ -9,9 +10,10 @@ from attrs import define, evolve
 from kubernetes_asyncio.client import V1Node, V1NodeSpec
 
 from informer.controller import Condition
-from tests.controller.operating import NODES, WEBSITES, once, writes
+from tests.controller.operating import NODES, WEBSITES, once, website, writes
 from tests.controller.writes.concurrent_edits import INITIAL, site_model
 from tests.controller.writes.test_instances import WEB, create, create_status, replaced, with_containers
+from tests.controller.writes.test_status import POOLS
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled, reconciled_status, run, written_back, written_status
 
@@ -167,6 +169,42 @@ async def test_status_from_before_an_edit_is_refused(server):
         await context.patch_status(site.status)
 
     assert (await reconciled_status(server, site_model("attrs"), INITIAL, act))["status"] == INITIAL
+
+
+@each_library
+@pytest.mark.parametrize("read", ["get", "list"])
+@pytest.mark.parametrize("earlier", ["nothing", "a label", "a condition", "the weight"])
+async def test_status_from_a_lister_keeps_a_later_change(server, library, read, earlier):
+    """When another client changes a status after a lister has returned it, a patch with that instance should keep the
+    change, and should still set back what the reconcile itself has written in between.
+    """
+    server.add_resource(POOLS)
+    server.create(POOLS, website("b"))
+    server.patch(POOLS, "b", {"status": INITIAL}, namespace="shop")
+    create(server, {})
+    informers = []
+
+    async def act(_, context):
+        lister = informers[0].lister
+        pool = lister.get("shop/b") if read == "get" else lister.list()[0]
+        server.patch(POOLS, "b", {"status": {"size": 2, "limit": 3}}, namespace="shop")
+        await asyncio.sleep(1)
+        match earlier:
+            case "a label":
+                await context.patch_object(POOLS, "b", {"metadata": {"labels": {"a": "b"}}})
+            case "a condition":
+                await context.patch_object(POOLS, "b", {}, READY, subresource="status")
+            case "the weight":
+                await context.patch_object(POOLS, "b", {"status": {"weight": 2}}, subresource="status")
+        status = replaced(pool.status, ports=[1, 2])
+        return await context.patch_object(POOLS, "b", {"status": status}, subresource="status")
+
+    def setup(manager, _controller):
+        informers.append(manager.factory.informer(POOLS, model=site_model(library)))
+
+    status = (await once(server, act, setup))["status"]
+    assert len(status.pop("conditions", [])) == (earlier == "a condition")
+    assert status == {"size": 2, "limit": 3, "weight": 1, "ports": [1, 2]}
 
 
 # ---------------------------------------------------------------------- unions

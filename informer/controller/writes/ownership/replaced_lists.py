@@ -68,7 +68,7 @@ def require_nothing_undone(
         if not _may_differ_by_others(reconcile, resource, read, stored):
             continue
         known = read.state.to_dict()
-        own = [one for one in reconcile.own_changes.of(resource, stored.key) if _may_follow(one, read.state)]
+        own = reconcile.own_changes.since(resource, read.state)
         for field, value in _shown_in(read.state, replaced).items():
             for path in sorted({*_list_paths(known, field), *_list_paths(now, field)}):
                 added, removed = _changes_by_others(known, now, own, path)
@@ -93,14 +93,6 @@ def _may_differ_by_others(reconcile: ReconcileWriter, resource: Resource, read: 
         # Whatever `decode` has left out looks like a change. It must not fail every reconcile that writes twice.
         return reconcile.own_changes.last_version(resource, state) != stored.resource_version
     return True
-
-
-def _may_follow(change: OwnChange, state: KubeObject) -> bool:
-    """Return whether an attempt may have been stored after a state."""
-    if change.after is None:
-        return True
-    version = change.after.resource_version
-    return version != state.resource_version and not is_older(version, state.resource_version)
 
 
 def _changes_by_others(known: Any, now: Any, own: list[OwnChange], path: Path) -> tuple[_Items, _Items]:
