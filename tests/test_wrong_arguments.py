@@ -152,14 +152,10 @@ async def test_dict_as_a_finalizer_name_raises_value_error(manager):
         controller.finalizer({}, AsyncMock())
 
 
-def test_scraping_eviction_metrics_raises_type_error_if_throttle_is_none():
-    """When `EvictionMetrics` is given None instead of the eviction rate limiter that it reports on, a Prometheus scrape
-    should raise a TypeError saying that `throttle` must be an `EvictionThrottle`.
-    """
-    registry = CollectorRegistry()
-    eviction.EvictionMetrics(registry, throttle=None)
+def test_eviction_metrics_raises_type_error_if_throttle_is_none():
+    """When `EvictionMetrics` is given None instead of the throttle that it reports on, it should raise a TypeError."""
     with pytest.raises(TypeError, match="throttle of EvictionMetrics must be an EvictionThrottle"):
-        list(registry.collect())
+        eviction.EvictionMetrics(CollectorRegistry(), throttle=None)
 
 
 async def test_fake_deployment_start_raises_type_error_if_server_is_none():

@@ -16,9 +16,7 @@ import asyncio
 import logging
 from datetime import datetime
 
-from prometheus_client import REGISTRY, CollectorRegistry, Counter
-
-from eviction import Deadline, Drainer, EvictionMetrics, EvictionThrottle, Requeue
+from eviction import Deadline, Drainer, Requeue
 from informer import KubeObject
 from informer.controller import Condition, Context, Manager
 from informer.resources import NODES
@@ -33,20 +31,15 @@ def request_and_cordon(node: KubeObject) -> object:
     return node.metadata.annotations.get(SINCE), is_cordoned
 
 
-async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
+async def run(manager: Manager) -> None:
     """Drain the annotated nodes until SIGTERM."""
-    description = "Drains that their deadline ended."
-    timed_out = Counter("drains_timed_out", description, registry=registry)
-    throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
-    metrics = EvictionMetrics(registry, throttle=throttle)
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue:
         conditions = node.get("status", {}).get("conditions", ())
-        before = next((one for one in conditions if one["type"] == "Drained"), None)
         since = node.metadata.annotations.get(SINCE)
         if since is None:
             drainer.forget(node.name)
-            if before:
+            if any(one["type"] == "Drained" for one in conditions):
                 condition = Condition("Drained", False, "NotRequested")
                 await context.patch_status({}, condition)
             return Requeue.DONE
@@ -59,16 +52,13 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
             reason = "TimedOut" if deadline.expired else "Draining"
         condition = Condition("Drained", progress.done, reason, progress.message)
         await context.patch_status({}, condition)
-        # Count a timeout once, when the condition changes, and not on every reconcile.
-        if reason == "TimedOut" and (before is None or before["reason"] != reason):
-            timed_out.inc()
         return progress.requeue
 
     async with manager:
         nodes = manager.factory.informer(NODES)
         # The Drainer adds the node to the work queue whenever its drain can continue.
         controller = manager.controller(nodes, reconcile, changed=request_and_cordon)
-        drainer = Drainer(manager.factory, wake=controller.add, metrics=metrics)
+        drainer = Drainer(manager.factory, wake=controller.add)
         await manager.run()
 
 

@@ -10,7 +10,6 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
-from prometheus_client import CollectorRegistry
 
 from eviction import Deadline, EvictionThrottle
 from informer import InformerOptions, Resource, blocking, checks
@@ -252,7 +251,7 @@ class TestDrainer(Draining):
 
     async def run(self):
         use_virtual_clocks(self.names)
-        await self.names["run"](self.manager(), CollectorRegistry())
+        await self.names["run"](self.manager())
 
     def conditions(self, node):
         return self.server.get(NODES, node).get("status", {}).get("conditions", [])

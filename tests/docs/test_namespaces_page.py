@@ -155,7 +155,7 @@ async def test_elected_manager_ends_in_an_outage_of_its_cluster(management):
 @pytest.mark.parametrize("has_own_throttle", [False, True])
 async def test_drainers_share_the_throttle_of_their_metrics(east, west, has_own_throttle):
     """When `Drainer`s share their metrics, one cluster's 429 should pause the other cluster, unless each has its own
-    throttle, which the gauges then do not show.
+    throttle. The gauges should cover those throttles too.
     """
     clock, registry = asyncio.get_running_loop().time, CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=clock))
@@ -172,4 +172,4 @@ async def test_drainers_share_the_throttle_of_their_metrics(east, west, has_own_
         assert bool(west.asked) == has_own_throttle
         await asyncio.sleep(29)
         assert (await drainer.step("n0")).blocked
-        assert bool(registry.get_sample_value("eviction_blocked_keys")) != has_own_throttle
+        assert registry.get_sample_value("eviction_blocked_keys")

@@ -364,7 +364,7 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
             return "{reason}: {message}".format(**server.get(drainer.NODES, "n0")["status"]["conditions"][0])
 
         manager = Manager("drainer", leader_election=False, api=api, port=None, handle_signals=False, options=options)
-        async with running(drainer.run(manager, registry)):
+        async with running(drainer.run(manager)):
             blocked = (
                 "1 pod not evicted: default/web-0 (disruption budget web allows no disruption even with all its pods ready: "
                 "add a replica or lower its minAvailable)"
@@ -373,7 +373,7 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
             assert value("eviction_oldest_block_seconds") == pytest.approx(100)
             assert value("eviction_blocked_keys") == 1
             assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"
-            assert (value("drains_timed_out_total"), value("eviction_blocked_keys")) == (1, 0)
+            assert (value("eviction_drain_timeouts_total"), value("eviction_blocked_keys")) == (1, 0)
             assert await condition_after(None) == "NotRequested: "
 
 

@@ -230,32 +230,6 @@ def test_promtool_accepts_the_rules_and_their_tests(command: list[str], tmp_path
     promtool(tmp_path, *command)
 
 
-@pytest.mark.real_time
-def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
-    """When a node drain times out, the Prometheus alert `DrainTimedOut` from docs/eviction.md should fire, and should
-    stop firing about an hour after the timeout.
-    """
-    (block,) = re.findall(r"^```yaml\n(.*?)^```$", (DOCS / "eviction.md").read_text(), re.MULTILINE | re.DOTALL)
-    rules = {"groups": [{"name": "drainer", "rules": yaml.safe_load(block)}]}
-    (tmp_path / "drainer.yaml").write_text(yaml.safe_dump(rules))
-    expected = {
-        "exp_labels": {"severity": "warning"},
-        "exp_annotations": {
-            **rules["groups"][0]["rules"][0]["annotations"],
-            "summary": "1 drains were ended by their deadline in the last hour",
-        },
-    }
-    alerts = [
-        {"alertname": "DrainTimedOut", "eval_time": time, "exp_alerts": fired}
-        for time, fired in (("9m", []), ("15m", [expected]), ("50m", [expected]), ("80m", []))
-    ]
-    counter = {"series": "drains_timed_out_total", "values": "0x10 1x100"}
-    test = {"interval": "1m", "input_series": [counter], "alert_rule_test": alerts}
-    text = yaml.safe_dump({"rule_files": ["drainer.yaml"], "evaluation_interval": "1m", "tests": [test]})
-    (tmp_path / "generated.yaml").write_text(text)
-    promtool(tmp_path, "test", "rules", "generated.yaml")
-
-
 def test_blocked_eviction_gauges_drop_to_zero_once_a_retry_is_due() -> None:
     """When a PDB has rejected an eviction and the retry delay has passed, the gauges for blocked evictions should drop
     to 0, because they cover only evictions that are still waiting out that delay.

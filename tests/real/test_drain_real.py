@@ -294,7 +294,7 @@ async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
         "drainer", leader_election=False, api=pool.cluster.client, port=None, handle_signals=False, options=options
     )
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(example["run"](manager, registry))
+        tasks.create_task(example["run"](manager))
         await pool.cluster.kubectl("annotate", "node", node, f"{example['SINCE']}={datetime.now(UTC):%FT%TZ}")
         await pool.cluster.kubectl("wait", "node", node, "--for=condition=Drained", f"--timeout={GIVE_UP_SECONDS}s")
         await manager.stop()
