@@ -31,7 +31,7 @@ from eviction.send.evict import CallsApi, EvictResult, NodeResult, Outcome, evic
 if TYPE_CHECKING:
     from eviction.drains.drain import cordon, drain, uncordon
     from eviction.drains.drainer import Drainer
-    from eviction.drains.progress import DrainError, DrainResult, NodeProgress
+    from eviction.drains.progress import BlockReason, DrainError, DrainResult, NodeProgress
 else:
 
     def __getattr__(name: str) -> object:
@@ -45,6 +45,7 @@ else:
 
 
 __all__ = [
+    "BlockReason",
     "BudgetIndex",
     "CallsApi",
     "Deadline",

@@ -16,7 +16,7 @@ import asyncio
 import logging
 from datetime import datetime
 
-from eviction import Deadline, Drainer, Requeue
+from eviction import BlockReason, Deadline, Drainer, NodeProgress, Requeue
 from informer import KubeObject
 from informer.controller import Condition, Context, Manager
 from informer.resources import NODES
@@ -29,6 +29,17 @@ def request_and_cordon(node: KubeObject) -> object:
     """Return the parts of a node whose change starts a reconcile."""
     is_cordoned = node.get("spec", {}).get("unschedulable")
     return node.metadata.annotations.get(SINCE), is_cordoned
+
+
+def condition_reason(progress: NodeProgress) -> str:
+    """Return the reason of the node's `Drained` condition."""
+    if progress.done:
+        return "Drained"
+    if progress.timed_out:
+        return "TimedOut"
+    if progress.failed or BlockReason.BUDGET in progress.reasons.values():
+        return "DrainBlocked"
+    return "Draining"
 
 
 async def run(manager: Manager) -> None:
@@ -47,9 +58,7 @@ async def run(manager: Manager) -> None:
         deadline = Deadline.since(datetime.fromisoformat(since), TIMEOUT)
         context.check_leader()
         progress = await drainer.step(node.name, deadline=deadline)
-        reason = "Drained"
-        if not progress.done:
-            reason = "TimedOut" if deadline.expired else "Draining"
+        reason = condition_reason(progress)
         condition = Condition("Drained", progress.done, reason, progress.message)
         await context.patch_status({}, condition)
         return progress.requeue

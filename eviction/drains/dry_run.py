@@ -30,7 +30,7 @@ from eviction.drains.decide.options import DrainOptions
 from eviction.drains.decide.pod_state import PodState, State
 from eviction.drains.decide.report import may_be_running, report_pods
 from eviction.drains.objects import BUDGET_VERSIONS
-from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
+from eviction.drains.progress import NO_SUCH_NODE, Block, NodeProgress, with_blocks
 from eviction.drains.send import requests
 from eviction.drains.send.requests import Client, run_all
 from informer.core.errors import ApiError, is_gone
@@ -88,13 +88,13 @@ class DryRun:
             problem = problem or f"{UNREACHABLE}, so evicted {may_be_running(self._options)}"
         would_time_out = not needs_person and bool(rejected if self._options.strict else stuck)
         # While a pod needs consent, the ordinary report names only that pod. A dry run names every pod that blocks.
-        reasons = {**progress.blocked, **{pod.ref.key: pod.reason for pod in state.pending()}}
+        blocks = {key: Block(progress.reasons[key], text) for key, text in progress.blocked.items()}
+        blocks |= {pod.ref.key: pod.block for pod in state.pending()}
         return evolve(
-            progress,
+            with_blocks(progress, {key: block for key, block in blocks.items() if key not in accepted}),
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
             problem=problem,
-            blocked={key: reason for key, reason in reasons.items() if key not in accepted},
             evicted=tuple(sorted(accepted)),
             dry_run=True,
         )

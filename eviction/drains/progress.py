@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import enum
 import logging
 from collections.abc import Collection, Mapping
 from functools import partial
+from typing import NamedTuple
 
 from attrs import evolve, field, frozen
 
@@ -19,6 +21,48 @@ TERMINATING = "terminating"
 """The word with which the reason of every terminating pod in `NodeProgress.blocked` begins."""
 NO_SUCH_NODE = "the node does not exist"
 _NOT_SAFE = "not safe to switch off"
+
+
+class BlockReason(enum.StrEnum):
+    """Why a pod keeps its node from being drained. A member equals the `RefusalKind` of the same name, if there is one."""
+
+    BUDGET = "budget"
+    """The pod's PodDisruptionBudget (PDB) does not allow its eviction, whether or not waiting will change that."""
+    SEVERAL_BUDGETS = "several-budgets"
+    """More than one PDB selects the pod, which the Eviction API does not support."""
+    WEBHOOK_WAIT = "webhook-wait"
+    """An admission webhook has denied the eviction."""
+    FORBIDDEN = "forbidden"
+    """The caller may not evict the pod."""
+    INVALID = "invalid"
+    """The API server or an admission policy has rejected the eviction as invalid."""
+    OVERLOADED = "overloaded"
+    """The API server is overloaded."""
+    TRANSIENT = "transient"
+    """The eviction has had no response, or has met an error that a retry may overcome."""
+    UNMANAGED = "unmanaged"
+    """The pod has no controller, so it needs `force=True`. It may have an `emptyDir` volume too."""
+    EMPTY_DIR = "empty-dir"
+    """The pod has an `emptyDir` volume, so it needs `delete_emptydir_data=True`."""
+    DAEMON_SET = "daemon-set"
+    """The pod belongs to a DaemonSet, and `ignore_daemonsets` is false."""
+    RECREATED = "recreated"
+    """The pod's controller recreates it on the node after each eviction, because its template sets `nodeName`."""
+    UNREADABLE = "unreadable"
+    """The pod cannot be decoded."""
+    HELD_BACK = "held-back"
+    """The pod waits for other pods, because of `last`, `critical_last` or `keep_one_ready`."""
+    NOT_TRIED = "not-tried"
+    """No eviction has been sent for the pod, and nothing is known to block it."""
+    TERMINATING = "terminating"
+    """The pod has been evicted or deleted, but still exists."""
+
+
+class Block(NamedTuple):
+    """One pod's entries in `NodeProgress.reasons` and `NodeProgress.blocked`."""
+
+    reason: BlockReason
+    text: str
 
 
 @frozen
@@ -59,6 +103,8 @@ class NodeProgress:
             comparisons.
         skipped: The terminating pods that the drain stopped waiting for because of `skip_wait_for_delete_timeout`.
             They may still be running.
+        reasons: The `BlockReason` of each pod in `blocked`. Test this instead of the wording of `blocked`, which can
+            change between releases. It is ignored in comparisons.
     """
 
     node: str
@@ -75,6 +121,7 @@ class NodeProgress:
     detaching: bool = False
     timed_out: bool = field(default=False, eq=False)
     skipped: tuple[str, ...] = ()
+    reasons: Mapping[str, BlockReason] = field(factory=dict, eq=False)
 
     @property
     def message(self) -> str:
@@ -124,6 +171,12 @@ def _format_list(names: Collection[str], noun: str, predicate: str, *, limit: in
 
 def _join(*parts: str) -> str:
     return "; ".join(part for part in parts if part)
+
+
+def with_blocks(progress: NodeProgress, blocks: Mapping[str, Block]) -> NodeProgress:
+    """Return a report in which exactly these pods, by `namespace/name`, block the node."""
+    blocked = {pod: block.text for pod, block in blocks.items()}
+    return evolve(progress, blocked=blocked, reasons={pod: block.reason for pod, block in blocks.items()})
 
 
 def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeProgress:

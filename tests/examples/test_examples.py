@@ -369,7 +369,7 @@ async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
                 "1 pod not evicted: default/web-0 (disruption budget web allows no disruption even with all its pods ready: "
                 "add a replica or lower its minAvailable)"
             )
-            assert await condition_after(datetime.now(UTC).isoformat()) == f"Draining: n0: {blocked}"
+            assert await condition_after(datetime.now(UTC).isoformat()) == f"DrainBlocked: n0: {blocked}"
             assert value("eviction_oldest_block_seconds") == pytest.approx(100)
             assert value("eviction_blocked_keys") == 1
             assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"

@@ -45,6 +45,12 @@ class KnownBudget(NamedTuple):
         return cls(budget, reason, max(most_pods, pods), _spare_pods(budget, raw))
 
     @property
+    def blocking_reason(self) -> str:
+        """What to report for the pods of this PDB while it allows no disruption."""
+        temporary = f"disruption budget {self.budget.name} allows no disruption until another of its pods is ready"
+        return self.stuck_reason or temporary
+
+    @property
     def label_selector(self) -> str:
         """A label selector that matches at least the pods that the PDB selects."""
         return ",".join(map(_format_requirement, self.budget.requirements))

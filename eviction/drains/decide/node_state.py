@@ -27,12 +27,14 @@ from eviction.drains.decide.pod_state import LEAVING, PENDING, Event, PodState, 
 from eviction.drains.decide.replicas import ReplicaTracker
 from eviction.drains.decide.returning_pods import ReturningPods
 from eviction.drains.objects import ClaimKey, Node, Pod, PodList, Workload
+from eviction.drains.progress import Block, BlockReason
 from informer.core.timers import EARLY
 
 _MAX_RECREATIONS: Final = 3
 """The drain gives up on a workload whose pod has been recreated on the node after this many consecutive evictions."""
-_RECREATED_OBJECTION: Final = (
-    "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template"
+_RECREATED_OBJECTION: Final = Block(
+    BlockReason.RECREATED,
+    "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template",
 )
 
 
@@ -332,7 +334,7 @@ class NodeState:
             known.objection = _RECREATED_OBJECTION
         else:
             known.objection = self.options.objection(known.pod)
-        if known.objection:
+        if known.objection is not None:
             known.move(Event.OBJECTION, now)
         elif self.options.must_leave(known.pod):
             known.move(Event.NO_OBJECTION, now)

@@ -13,10 +13,11 @@ from eviction.decide.pods import FINISHED, is_daemon, losses, stays
 from eviction.decide.seconds import at_least
 from eviction.drains.decide.pod_state import Order
 from eviction.drains.objects import Pod, require_node_name
+from eviction.drains.progress import Block, BlockReason
 from informer.core.objects import KubeObject
 from informer.core.selectors import compile_label_selector, require_selector
 
-_DAEMON_SET_OBJECTION: Final = "of a DaemonSet: ignore_daemonsets=True leaves it there"
+_DAEMON_SET_OBJECTION: Final = Block(BlockReason.DAEMON_SET, "of a DaemonSet: ignore_daemonsets=True leaves it there")
 _DEFAULT_GRACE_SECONDS: Final = 30
 """Kubernetes' default for `terminationGracePeriodSeconds`."""
 
@@ -71,12 +72,15 @@ class DrainOptions:
         # drain.
         return not stays(pod) or self._is_forbidden_daemon(pod)
 
-    def objection(self, pod: Pod) -> str:
-        """Return why these options do not permit evicting the pod, and which argument would. Empty if they do."""
+    def objection(self, pod: Pod) -> Block | None:
+        """Return why these options do not permit evicting the pod, and which argument would. None if they do."""
         if self._is_forbidden_daemon(pod):
             return _DAEMON_SET_OBJECTION
-        lost = losses(pod, force=self.force, delete_emptydir_data=self.delete_emptydir_data)
-        return "; ".join(f"{what}: {flag}=True evicts it" for what, flag in lost)
+        lost = list(losses(pod, force=self.force, delete_emptydir_data=self.delete_emptydir_data))
+        if not lost:
+            return None
+        reason = BlockReason.UNMANAGED if any(flag == "force" for _, flag in lost) else BlockReason.EMPTY_DIR
+        return Block(reason, "; ".join(f"{what}: {flag}=True evicts it" for what, flag in lost))
 
     def order(self, pod: Pod) -> Order:
         """Return when the pod is evicted, relative to the other pods on its node."""

@@ -18,7 +18,19 @@ from eviction.decide.pods import PodRef
 from eviction.decide.refusal import RefusalKind, describe_refusal, unready_hint
 from eviction.drains.decide.attempts import PATIENCE_SECONDS, Attempts
 from eviction.drains.objects import Pod, Workload
-from eviction.drains.progress import TERMINATING
+from eviction.drains.progress import TERMINATING, Block, BlockReason
+
+_REASONS: Final = {
+    RefusalKind.BUDGET: BlockReason.BUDGET,
+    RefusalKind.BUDGET_NOT_OBSERVED: BlockReason.BUDGET,
+    RefusalKind.BUDGET_SYNC_FAILED: BlockReason.BUDGET,
+    RefusalKind.SEVERAL_BUDGETS: BlockReason.SEVERAL_BUDGETS,
+    RefusalKind.WEBHOOK_WAIT: BlockReason.WEBHOOK_WAIT,
+    RefusalKind.FORBIDDEN: BlockReason.FORBIDDEN,
+    RefusalKind.INVALID: BlockReason.INVALID,
+    RefusalKind.OVERLOADED: BlockReason.OVERLOADED,
+}
+"""The reason to report for a rejected eviction. Any other kind is `BlockReason.TRANSIENT`."""
 
 
 class State(enum.IntEnum):  # an IntEnum hashes in C, and every decision tests many states for set membership
@@ -151,7 +163,7 @@ class PodState:
     grace_ends_at: float = math.inf
     earlier_grace_seconds: int | None = None
     budgets: Mapping[str, str] = field(factory=dict)
-    objection: str = ""
+    objection: Block | None = None
     budget_reason: str = ""
     attempts: Attempts = field(factory=Attempts)
 
@@ -202,16 +214,18 @@ class PodState:
         return bool(self.budgets)
 
     @property
-    def reason(self) -> str:
-        """Why the pod is still on the node, as `NodeProgress.blocked` reports it."""
+    def block(self) -> Block:
+        """Why the pod is still on the node."""
         if self.state in LEAVING:
-            return self._terminating_reason()
-        if self.state is State.NEEDS_CONSENT:
+            return Block(BlockReason.TERMINATING, self._terminating_reason())
+        if self.state is State.NEEDS_CONSENT and self.objection is not None:
             return self.objection
         if self.state is State.KEPT_READY:
             workload = f"{self.workload.kind} {self.workload.name}"
-            return f"the last ready pod of {workload}: waits for a replacement of the others"
-        return self._not_evicted_reason()
+            return Block(
+                BlockReason.HELD_BACK, f"the last ready pod of {workload}: waits for a replacement of the others"
+            )
+        return self._not_evicted_block()
 
     def _terminating_reason(self) -> str:
         text = TERMINATING
@@ -224,17 +238,19 @@ class PodState:
             )
         return text
 
-    def _not_evicted_reason(self) -> str:
+    def _not_evicted_block(self) -> Block:
         attempts = self.attempts
         refusal = attempts.refusal
         # The PDB's status explains more than the API server's rejection does, such as how to fix a stuck PDB.
         if self.budget_reason and (refusal is None or attempts.waits_for_budget):
-            return self.budget_reason + unready_hint(self.ref)
+            return Block(BlockReason.BUDGET, self.budget_reason + unready_hint(self.ref))
         if refusal is None:
             has_no_response = attempts.any_sent and attempts.last_kind is None
-            return "asked, and may be on its way out" if has_no_response else "not tried yet"
+            if has_no_response:
+                return Block(BlockReason.TRANSIENT, "asked, and may be on its way out")
+            return Block(BlockReason.NOT_TRIED, "not tried yet")
 
         text = describe_refusal(refusal)
         if refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED):
             text += f": {refusal.message}"  # for these kinds, only the server's message names the cause
-        return text + unready_hint(self.ref, refusal)
+        return Block(_REASONS.get(refusal.kind, BlockReason.TRANSIENT), text + unready_hint(self.ref, refusal))

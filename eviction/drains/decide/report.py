@@ -10,9 +10,9 @@ from eviction.drains.decide.node_state import NodeState
 from eviction.drains.decide.options import DrainOptions
 from eviction.drains.decide.ordering import waiting_for_others
 from eviction.drains.decide.pod_state import LEAVING, PodState, State
-from eviction.drains.progress import NodeProgress
+from eviction.drains.progress import Block, BlockReason, NodeProgress, with_blocks
 
-_GOES_LAST: Final = "goes last, when the other pods are gone"
+_GOES_LAST: Final = Block(BlockReason.HELD_BACK, "goes last, when the other pods are gone")
 _MAY_BE_RUNNING: Final = "pods may still be running"
 
 
@@ -29,11 +29,13 @@ def report_pods(state: NodeState, now: float) -> NodeProgress:
     # While any pod needs consent, nothing on the node is evicted. Report only the pods that a person has to look at.
     blocking = [pod for pod in pending if pod.state is State.NEEDS_CONSENT]
     if blocking:
-        reasons = {pod.ref.key: pod.reason for pod in blocking}
+        blocks = {pod.ref.key: pod.block for pod in blocking}
     else:
         blocking = pending + leaving
-        reasons = {pod.ref.key: _GOES_LAST if pod in held_back else pod.reason for pod in blocking}
-    reasons |= {key: f"cannot be read: {error}" for key, error in state.unreadable.items()}
+        blocks = {pod.ref.key: _GOES_LAST if pod in held_back else pod.block for pod in blocking}
+    blocks |= {
+        key: Block(BlockReason.UNREADABLE, f"cannot be read: {error}") for key, error in state.unreadable.items()
+    }
 
     # A pod that cannot be decoded fails the drain, but only after every pod that could still leave has done so.
     only_unreadable_remain = bool(state.unreadable) and (held_back | unconfirmed).issuperset(blocking)
@@ -42,16 +44,16 @@ def report_pods(state: NodeState, now: float) -> NodeProgress:
     has_time_limit = min(state.deadline_at, state.options.skip_after_seconds) < math.inf
     would_wait_forever = only_unconfirmed_remain and not has_time_limit
     not_waited_for = {pod for pod in state.pods if pod.state in LEAVING}.difference(leaving)
-    return NodeProgress(
+    progress = NodeProgress(
         state.name,
         failed=only_unreadable_remain or would_wait_forever or any(pod.needs_human for pod in pending),
         problem=may_be_running(state.options) if only_unconfirmed_remain else "",
-        blocked=reasons,
         evicted=tuple(state.evicted.values()),
         left=_keys(pod for pod in state.pods if pod.state is State.RETURNED),
         unconfirmed=_keys(unconfirmed),
         skipped=_keys(not_waited_for - unconfirmed),
     )
+    return with_blocks(progress, blocks)
 
 
 def may_be_running(options: DrainOptions) -> str:
