@@ -172,9 +172,51 @@ groups:
             The cleanup keeps failing or waiting. Find the object by its deletionTimestamp, and read its Events and the
             leader's log. Do not remove the finalizer before you know what the cleanup has left behind.
           runbook: docs/on-call.md#from-an-alert
+      # A drain that has timed out counts as failed until ten minutes after its last step. This alert waits for longer,
+      # and leaves such a drain to DrainTimedOut.
+      - alert: DrainFailed
+        expr: max without (instance, pod) (max_over_time(eviction_nodes{state="failed"}[3m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The drain of {{ $value }} nodes has failed"
+          description: >-
+            A pod or a volume keeps a node from being drained until a person acts.
+            The leader's log names the node and the cause, in a line with "drain failed".
+          runbook: docs/on-call.md#from-an-alert
+      # increase() misses a timeout that was counted before the first scrape, as after a restart. The second condition
+      # therefore finds a counter that is above 0 and has appeared within the last hour.
+      - alert: DrainTimedOut
+        expr: >-
+          increase(eviction_drain_timeouts_total[1h]) > 0
+          or (
+            max_over_time(eviction_drain_timeouts_total[1h]) > 0
+            unless max_over_time(eviction_drain_timeouts_total[1h] offset 1h)
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A drain has timed out within the last hour"
+          description: >-
+            A node was not drained by its deadline, and may still have pods or volumes. The log names them:
+            kubectl -n {{ or $labels.namespace "NS" }} logs {{ or $labels.pod "POD" }} --since=2h | grep 'time is up'.
+          runbook: docs/on-call.md#from-an-alert
+      # A restart or a new leader resets the age, because a drain keeps no state. A deadline survives both.
+      - alert: DrainTakingTooLong
+        expr: max without (instance, pod) (max_over_time(eviction_oldest_drain_seconds[2m])) > 7200
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has been draining for {{ $value | humanizeDuration }}"
+          description: >-
+            The drain is still waiting for a PodDisruptionBudget, an admission webhook, a terminating pod or a volume.
+            The leader's log names the node and the cause, in an INFO line of the logger eviction.drain.
+          runbook: docs/on-call.md#from-an-alert
       # The gauge only covers evictions that are still being retried. A drain that reaches its deadline drops out of it,
-      # even if the node is still blocked. The threshold of 3600 s must therefore be well below the shortest deadline of
-      # your drains. For shorter deadlines, see "Deadlines and alerts" in docs/eviction.md.
+      # even if the node is still blocked, and fires DrainTimedOut instead.
       # max_over_time bridges the gap in the gauge between the end of a retry interval and the next attempt.
       - alert: EvictionBlockedTooLong
         expr: max_over_time(eviction_oldest_block_seconds[5m]) > 3600

@@ -155,6 +155,17 @@ ROWS = (
         "Evictions",
         (
             Panel(
+                "Unfinished drains",
+                (("sum by (state) (eviction_nodes)", "{{state}}"),),
+                "A failed drain has timed out or needs a person.",
+            ),
+            Panel("Oldest running drain", (("max(eviction_oldest_drain_seconds)", ""),), unit="s"),
+            Panel(
+                "Drain timeouts in the last hour",
+                (("sum(increase(eviction_drain_timeouts_total[1h]))", ""),),
+                "A timeout before a pod's first scrape is missing here, but fires DrainTimedOut.",
+            ),
+            Panel(
                 "Blocked evictions",
                 (("sum(max_over_time(eviction_blocked_keys[5m]))", ""),),
                 "Nodes, or in a drain budgets and pods, whose eviction is blocked and still being retried.",

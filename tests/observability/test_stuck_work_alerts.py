@@ -7,6 +7,8 @@ from tests.observability.test_observability import promtool
 
 pytestmark = pytest.mark.real_time
 A, B = 'controller="c", pod="a"', 'controller="c", pod="b"'
+FAILED, DRAINING = 'eviction_nodes{state="failed", pod="a"}', 'eviction_nodes{state="draining", pod="a"}'
+TIMEOUTS, OLDEST_DRAIN = 'eviction_drain_timeouts_total{pod="a"}', 'eviction_oldest_drain_seconds{pod="a"}'
 
 # The alert, the minutes at which it must be firing, and the series. A pod whose series ends has been replaced.
 FIRING = {
@@ -35,6 +37,17 @@ FIRING = {
         [130],
         {f"informer_oldest_terminating_seconds{{{A}}}": "0+60x130"},
     ),
+    "a drain has failed, and the leader changes": (
+        "DrainFailed",
+        [17, 22, 40],
+        {FAILED: "0 1x20 stale", 'eviction_nodes{state="failed", pod="b"}': "0x22 1x20"},
+    ),
+    "a drain times out": ("DrainTimedOut", [132, 148, 185], {TIMEOUTS: "0x130 1x60", FAILED: "0x130 1x10 0x50"}),
+    "a second drain times out": ("DrainTimedOut", [132], {TIMEOUTS: "1x130 2x10"}),
+    "a drain times out before the first scrape": ("DrainTimedOut", [12, 65], {TIMEOUTS: "_x10 1x60"}),
+    "a drain times out, and its pod is scraped once": ("DrainTimedOut", [12, 65], {TIMEOUTS: "_x10 1 stale"}),
+    "a drain times out while its container restarts": ("DrainTimedOut", [135], {TIMEOUTS: "3x130 stale _ 1x10"}),
+    "a drain lasts for hours": ("DrainTakingTooLong", [130], {OLDEST_DRAIN: "0+60x130", DRAINING: "1x130"}),
 }
 QUIET = {
     "a stream of short failures": {
@@ -53,6 +66,9 @@ QUIET = {
     },
     "a queue with bursts": {f"informer_queue_depth{{{A}}}": "50x20 0 " * 9},
     "a stream of cleanups": {f"informer_oldest_terminating_seconds{{{A}}}": "0+60x30 " * 7},
+    "a stream of drains": {OLDEST_DRAIN: "0+60x45 " * 5, DRAINING: "3x200", FAILED: "0x200", TIMEOUTS: "0x200"},
+    "drains that recover from a failure": {FAILED: "1x5 0x10 " * 12},
+    "a new pod without a timeout": {TIMEOUTS: "_x100 0x100"},
 }
 
 
@@ -78,3 +94,9 @@ def test_healthy_operator_fires_no_alert(case, tmp_path):
     """When an operator is getting its work done, no alert should fire at any time."""
     query = 'count_over_time(ALERTS{alertstate="firing"}[200m])'
     judge(tmp_path, QUIET[case], [{"expr": query, "eval_time": "200m", "exp_samples": []}])
+
+
+def test_old_timeout_fires_no_alert(tmp_path):
+    """When a timeout is more than an hour old, its alert should end, and not return after failed scrapes."""
+    query = 'count_over_time(ALERTS{alertstate="firing"}[135m])'
+    judge(tmp_path, {TIMEOUTS: "1x80 stale _x20 1x100"}, [{"expr": query, "eval_time": "200m", "exp_samples": []}])
