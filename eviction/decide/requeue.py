@@ -28,7 +28,7 @@ class Requeue:
 
     This corresponds to controller-runtime's `RequeueAfter`, with one difference. There, zero means "do not requeue",
     so a computed delay that reaches zero loses its requeue (metal3-io/baremetal-operator#3617). Here, zero always
-    means "now", and None means "do not requeue".
+    means "now", and None means "do not requeue". Test `delay is None`, because `bool(Requeue.DONE)` raises `TypeError`.
 
     Attributes:
         delay: Seconds until the next reconcile. 0.0 means now, and None means no requeue.
@@ -45,6 +45,12 @@ class Requeue:
 
     DONE: ClassVar[Requeue]
     NOW: ClassVar[Requeue]
+
+    def __bool__(self) -> bool:
+        # True would be wrong for `if requeue:`, and False for `if early := step():`, where a step returns DONE or None.
+        if self.delay is None:
+            raise TypeError("Requeue.DONE is neither true nor false; test `requeue.delay is None` or `requeue is None`")
+        return True
 
     @classmethod
     def after(cls, delay: float | timedelta, /) -> Requeue:

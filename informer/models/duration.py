@@ -31,8 +31,11 @@ class Duration(timedelta):
     as in `Duration(minutes=10)`, and `Duration.parse` takes a string. `str()` returns Go's format, and arithmetic that
     would return a `timedelta` returns a `Duration`.
 
-    Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`. A duration below a
-    microsecond, such as `1ns`, is read as zero, which `Deadline.since` treats as no limit by default.
+    Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`. So is `1ns`, because a
+    timeout of zero often means no limit.
+
+    Raises:
+        TypeError: The only argument is a string, or a number other than zero, which `timedelta` would take for days.
     """
 
     __slots__ = ()
@@ -42,6 +45,10 @@ class Duration(timedelta):
         def __new__(cls, *parts: Any, **named: Any) -> Self:  # noqa: D102
             if parts and isinstance(parts[0], str):
                 raise TypeError(f"Duration() does not take a string; use Duration.parse({parts[0]!r})")
+            if len(parts) == 1 and parts[0] and not named:  # `copy` and `pickle` pass three numbers
+                raise TypeError(
+                    "Duration() does not take a number without a unit; use Duration(seconds=…), for example"
+                )
             return super().__new__(cls, *parts, **named)
 
     @classmethod
@@ -52,16 +59,19 @@ class Duration(timedelta):
             text: A string such as `1h30m` or `-1.5s`. The units are `h`, `m`, `s`, `ms`, `us` (or `µs`) and `ns`.
 
         Returns:
-            The duration, truncated to whole microseconds.
+            The duration, truncated to whole microseconds, but never to zero.
 
         Raises:
             ValueError: Go's `time.ParseDuration` would reject the string, as it does `1d` and `10`.
+            TypeError: `text` is not a string, but for example the None of an unset field.
         """
+        if not isinstance(text, str):
+            raise TypeError(f"text must be a string such as '10m', not {type(text).__name__}")
         try:
-            nanoseconds = parse_duration(str.__str__(text))  # `str.__str__` raises TypeError for a number
+            nanoseconds = parse_duration(str.__str__(text))
         except DurationError as error:
             raise ValueError(f"not a duration: {error}") from None
-        microseconds = abs(nanoseconds) // 1000  # truncates toward zero, as Go does
+        microseconds = max(abs(nanoseconds) // 1000, 1) if nanoseconds else 0
         return cls(microseconds=-microseconds if nanoseconds < 0 else microseconds)
 
     @classmethod

@@ -171,10 +171,11 @@ async def test_deadline_that_expires_just_after_get_causes_a_prompt_pass():
         assert queue.done(item, deadline.clamp(Requeue.DONE)) == pytest.approx(0.2)
 
 
-async def test_requeue_never_comes_before_its_own_delay():
-    """When a requeue's delay is longer than the time to its deadline, it should wait for that delay."""
-    assert await delay_of(Requeue(30, deadline_in=1)) == pytest.approx(30)
-    assert await delay_of(Requeue(30, overdue=0.0), held_seconds=1) == pytest.approx(30)
+async def test_deadline_that_expires_during_a_slow_reconcile_is_handled_at_once():
+    """When a deadline expired 20 s ago, it should requeue promptly if that was during the reconcile, and else back off."""
+    result = in_seconds(-20).clamp(Requeue.DONE)
+    assert await delay_of(result, Backoff(), held_seconds=25) == pytest.approx(0.2)
+    assert await delay_of(result, Backoff(), held_seconds=15) == pytest.approx(20)
 
 
 @pytest.mark.parametrize("seconds", [0.001, 0, -0.001])
@@ -227,7 +228,12 @@ async def test_any_backoff_notices_every_deadline_without_a_hot_loop(seed):
     shortened = 0
     for (start, end, delay), (next_start, _, _) in itertools.pairwise(passes):
         pause = next_start - end
-        assert max(delay, min(initial, 0.2)) - error <= pause <= max(delay, initial) + tick() + error
+        has_met_deadline = any(start - tick() - error < timeout <= end + error for timeout in timeouts)
+        assert (
+            max(0 if has_met_deadline else delay, min(initial, 0.2)) - error
+            <= pause
+            <= max(delay, initial) + tick() + error
+        )
         shortened += pause < initial - error
         for timeout in timeouts:
             if start + error < timeout:

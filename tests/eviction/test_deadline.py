@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from eviction import Deadline, Requeue
+from eviction import Deadline, PassResults, Requeue
 
 from .evicting import Clock
 
@@ -46,7 +46,7 @@ def test_clamp_caps_the_requeue_delay_at_the_exact_remaining_time(
 @given(st.floats(0.001, 1e6), st.floats(0, 2e6), st.one_of(st.none(), st.floats(0, 1e6)))
 def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: float, wanted: float | None) -> None:
     """When `Deadline.clamp` limits a requeue delay, the result should be non-negative, and no longer than either the
-    original delay or the time left until the deadline.
+    original delay or the time left until the deadline. After the deadline, the time since then is the limit.
     """
     clock = Clock(0.0)
     deadline = Deadline.since(START, timeout, now=START, clock=clock)
@@ -56,7 +56,8 @@ def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: fl
     left = deadline.remaining()
     assert left is not None
     assert delay is not None
-    assert 0 <= delay <= left <= timeout
+    assert 0 <= left <= timeout
+    assert 0 <= delay <= (left or min(abs(elapsed - timeout), 30))
     assert wanted is None or delay <= wanted
     assert deadline.expired is (left == 0)
 
@@ -83,7 +84,7 @@ def test_a_restart_recomputes_from_the_stored_start() -> None:
     deadline = Deadline.since(START, 7200, now=START + timedelta(seconds=7195), clock=Clock())
     assert deadline.remaining() == 5
     late = Deadline.since(START, 7200, now=START + timedelta(days=1), clock=Clock())
-    assert (late.expired, late.remaining(), late.clamp(Requeue.after(30))) == (True, 0, Requeue.NOW)
+    assert (late.expired, late.remaining(), late.clamp(Requeue.after(30))) == (True, 0, Requeue.after(30))
 
 
 @pytest.mark.parametrize("jump", [-86400, 86400])
@@ -191,3 +192,24 @@ def test_a_timer_that_fires_a_moment_early_finds_the_deadline_expired(clock) -> 
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(10 - 1e-7)
     assert deadline.expired
+
+
+@pytest.mark.parametrize("timeout", [600, -1, timedelta(minutes=10)])
+def test_constructor_takes_no_timeout(timeout: Any) -> None:
+    """When `Deadline` is given a timeout without a start, it should raise and name `Deadline.since`."""
+    with pytest.raises(TypeError, match=r"use Deadline\.since\(started_at, seconds\)"):
+        Deadline(timeout)
+
+
+@pytest.mark.parametrize(
+    ("overdue", "reported", "delay"),
+    [(0, None, 0), (4, None, 4), (600, None, 30), (600, 60, 30), (600, 2, 2), (4, 0, 0)],
+)
+def test_old_deadline_backs_off(overdue: float, reported: float | None, delay: float) -> None:
+    """When a deadline expired before the pass, it should give the time since then, at most 30 s, or a sooner report."""
+    clock = Clock()
+    deadline = Deadline.since(START, -overdue, zero="expired", now=START, clock=clock)
+    results = PassResults(clock=clock)
+    with results.collect("n1", deadline=deadline) as report:
+        report(Requeue(reported))
+    assert (deadline.expired, results.requeue.delay) == (True, delay)

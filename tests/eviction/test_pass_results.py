@@ -85,11 +85,11 @@ def test_deadline_expiring_during_a_reconcile_requeues_immediately(by: str) -> N
 
     reported_before = clock.now
     assert one_pass(report_at=2, lasts=25) == Requeue.NOW
-    assert one_pass(report_at=1, lasts=1) == Requeue.after(5)
+    assert one_pass(report_at=1, lasts=1) == Requeue.after(16)  # as long as the deadline has been overdue
     clock.now = reported_before
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     assert one_pass(report_at=12, lasts=25) == Requeue.NOW
-    assert one_pass(report_at=1, lasts=1) == Requeue.after(5)
+    assert one_pass(report_at=1, lasts=1) == Requeue.after(16)  # as long as the deadline has been overdue
 
 
 def test_nested_results_keep_their_deadline() -> None:

@@ -192,3 +192,10 @@ def test_requeues_and_messages_do_not_depend_on_the_hash_seed() -> None:
     }
     assert len(seen) == 1
     assert "pool-0 " in seen.pop()
+
+
+def test_done_is_neither_true_nor_false() -> None:
+    """When a program tests a requeue for truth, it should raise for `DONE`, and be true for any delay."""
+    assert all([Requeue.NOW, Requeue.after(5)])
+    with pytest.raises(TypeError, match=r"test `requeue\.delay is None`"):
+        bool(Requeue.DONE)

@@ -15,9 +15,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from eviction import Deadline
 from informer import Duration, Metadata, Quantity, checks
 from informer.models.reader import Reader, UnfitError
-from tests.models.reading import REQUIRED, THINGS, each_library, make, thing
+from tests.models.reading import LIBRARIES, REQUIRED, THINGS, each_library, make, read, thing
 
 DATA = Path(__file__).parents[1] / "data"
 DURATIONS = json.loads((DATA / "go_duration_table.json").read_text())
@@ -28,7 +29,9 @@ def test_duration_parsing_matches_go() -> None:
     """When a duration string is parsed, it should be accepted or rejected as in Go, with the same value."""
     for row in DURATIONS:
         if row["ok"]:
-            assert Duration.parse(row["input"]) // timedelta(microseconds=1) == int(Fraction(row["ns"], 1000)), row
+            sign = (row["ns"] > 0) - (row["ns"] < 0)  # A duration that is not zero stays so.
+            microseconds = int(Fraction(row["ns"], 1000)) or sign
+            assert Duration.parse(row["input"]) // timedelta(microseconds=1) == microseconds, row
         else:
             with pytest.raises(ValueError, match="not a duration"):
                 Duration.parse(row["input"])
@@ -122,7 +125,7 @@ def test_wrong_argument_type_raises_type_error() -> None:
     with pytest.raises(TypeError, match=r"Duration\.parse\('10m'\)"):
         Duration("10m")
     for cls in (Duration, Quantity):
-        with pytest.raises(TypeError, match="'str'"):
+        with pytest.raises(TypeError, match="str"):
             cls.parse(5)
 
 
@@ -214,3 +217,27 @@ def test_formatting_never_changes_the_value_of_a_quantity(text: str, specifier: 
     assert format(Quantity(text), specifier) == expected
     with pytest.raises(ValueError, match="invalid format string"):
         format(Quantity(text), ".2s")
+
+
+@pytest.mark.parametrize(
+    ("library", "hint"), [*((library, Duration) for library in LIBRARIES), ("dataclass", timedelta)]
+)
+def test_shortest_timeout_is_a_limit(library: str, hint: type) -> None:
+    """When a model reads the timeout `1ns`, it should give a deadline that has expired, and not one without a limit."""
+    timeout = read(make(library, timeout=(hint, REQUIRED)), {"timeout": "1ns"}).timeout
+    assert Deadline.since(datetime(2020, 1, 1, tzinfo=UTC), timeout).expired
+
+
+def test_duration_needs_a_unit() -> None:
+    """When `Duration` gets a bare number, it should raise unless that is zero. Copies and pickles should still work."""
+    with pytest.raises(TypeError, match=r"use Duration\(seconds="):
+        Duration(600)
+    days = Duration(days=600)
+    assert (Duration(0), copy.copy(days), pickle.loads(pickle.dumps(days))) == (timedelta(0), days, days)
+
+
+@pytest.mark.parametrize("value", [None, 600])
+def test_parsing_names_the_wrong_type(value: object) -> None:
+    """When `Duration.parse` gets something other than a string, it should say what it got."""
+    with pytest.raises(TypeError, match=f"text must be a string such as '10m', not {type(value).__name__}"):
+        Duration.parse(value)
