@@ -13,9 +13,12 @@ In this pass over three nodes, the second asks for the earliest requeue, and the
 
 from __future__ import annotations
 
+import logging
 import time
+import traceback
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
+from contextvars import ContextVar
 from datetime import timedelta
 from types import TracebackType
 from typing import Final
@@ -26,6 +29,12 @@ from eviction.decide.arguments import require_clock, require_member
 from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
+from eviction.decide.status import one_line
+
+_log = logging.getLogger("eviction.drain")
+
+in_sensitive_reconcile: Final = ContextVar("in_sensitive_reconcile", default=False)
+"""Whether the running reconcile handles secrets, so that the text of its exceptions must not be logged."""
 
 # With the default clock, ignore elapsed times up to this many seconds. A short pass then returns a delay exactly as it
 # was reported, whatever the order of the reports.
@@ -93,6 +102,9 @@ class PassResults:
         the pass continues. Cancellation, `KeyboardInterrupt` and other exceptions that do not derive from
         `Exception` propagate.
 
+        Each exception is logged as one warning on the logger `eviction.drain`, with the source, the exception's type and
+        text, and the file and line that raised it. The text is omitted in the reconcile of a sensitive resource.
+
         Args:
             source: What identifies this part, such as the name of a node.
             deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that. If the
@@ -146,8 +158,8 @@ class PassResults:
     def raise_errors(self) -> None:
         """Raise the exceptions that were caught during the pass, if there are any.
 
-        This is meant for tests and for commands that make a single pass. A controller should log `errors` and return
-        `requeue` instead, because raising would discard the requeue.
+        This is meant for tests and for commands that make a single pass. A controller should return `requeue`
+        instead, because raising would discard the requeue.
 
         Raises:
             ExceptionGroup: At least one part failed. The group contains every exception that was caught.
@@ -234,6 +246,9 @@ class _Part:
         if not isinstance(e, Exception):
             return False
         self.results._failed(self.source, e, self.deadline)  # noqa: SLF001 - _Part is a helper of PassResults
+        # Sentry can attach the stack to a record, with each frame's variables, unless the frame sets this one.
+        __tracebackhide__ = is_sensitive = in_sensitive_reconcile.get()
+        _log.warning("%s: %s", one_line(str(self.source)), _describe_error(e, with_text=not is_sensitive))
         return True
 
 
@@ -255,3 +270,15 @@ class _Errors(Mapping[Hashable, Exception]):
 
     def __repr__(self) -> str:
         return repr(dict(self))
+
+
+def _describe_error(error: Exception, *, with_text: bool) -> str:
+    """Return one line with the exception's type and text, and the place that raised it."""
+    while isinstance(error, ExceptionGroup):  # The text of a task group's exception only counts the failed tasks.
+        error = error.exceptions[0]
+    what = type(error).__name__
+    with suppress(Exception):  # from the exception's own `__str__`
+        if with_text and str(error):
+            what = one_line(f"{what}: {error}")
+    places = [f" ({frame.f_code.co_filename}:{line})" for frame, line in traceback.walk_tb(error.__traceback__)]
+    return what + places[-1] if places else what
