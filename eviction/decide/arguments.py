@@ -20,6 +20,16 @@ def require_pods(pods: object) -> None:
     require_member("pods", pods, "__iter__", "a list of pods")
 
 
+def require_flags(**flags: object) -> None:
+    """Raise `TypeError` for a flag that is not True or False.
+
+    Otherwise the string "false", read from an environment variable, would switch on an option such as `force`.
+    """
+    for name, flag in flags.items():
+        if flag not in (True, False):
+            raise TypeError(f"{name} must be True or False, not {flag!r}")
+
+
 def require_clock(clock: object) -> None:
     """Raise `TypeError` unless the argument `clock` is a function."""
     require_member("clock", clock, "__call__", "a function such as time.monotonic")

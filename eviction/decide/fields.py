@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from enum import Enum
+from types import SimpleNamespace
 from typing import Any, Final
 
 _CAMEL: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
@@ -43,6 +44,25 @@ def declares(holder: Any, name: str) -> bool:
     return hasattr(holder, name) or hasattr(holder, _snake_case(name))
 
 
+def has_fixed_fields(holder: Any) -> bool:
+    """Return whether an object's class decides which fields it has. A dict and its like omit the unset fields instead."""
+    if holder is None or isinstance(holder, SimpleNamespace):
+        return False
+    if isinstance(holder, tuple):  # A `NamedTuple` has `__getitem__` too.
+        return True
+    if hasattr(type(holder), "__getitem__"):
+        return False
+    # pydantic defines `__getattr__` for every model, but keeps undeclared fields only with `extra="allow"`.
+    if hasattr(type(holder), "model_extra"):
+        return holder.model_extra is None
+    return not hasattr(type(holder), "__getattr__")
+
+
+def lacks(holder: Any, name: str) -> bool:
+    """Return whether an object's class omits a field, so that the field looks absent whatever the JSON had."""
+    return has_fixed_fields(holder) and not declares(holder, name)
+
+
 def is_unset(holder: Any, name: str) -> bool:
     """Return whether a model has `msgspec.UNSET` in a field."""
     return _is_msgspec_unset(_step(holder, name))
@@ -74,15 +94,9 @@ def _is_msgspec_unset(value: Any) -> bool:
 
 def unwrap(holder: Any) -> Any:
     """Return the dict inside an object of pykube-ng, which has no `spec` or `status`, and any other object as it is."""
-    content = pykube_content(holder)
-    is_hidden = content is not None and read(holder, "spec") is None and read(holder, "status") is None
-    return content if is_hidden else holder
-
-
-def pykube_content(holder: Any) -> dict[str, Any] | None:
-    """Return the dict in which an object of pykube-ng keeps its fields, or None for any other object."""
     content = attribute(holder, "obj")
-    return content if isinstance(content, dict) else None
+    is_hidden = isinstance(content, dict) and read(holder, "spec") is None and read(holder, "status") is None
+    return content if is_hidden else holder
 
 
 def identity(holder: Any) -> tuple[str, str, str]:

@@ -1,4 +1,4 @@
-"""Remember what `evict_node` needs to know about a blocked node from one attempt to the next.
+"""Remember what `evict_node` and `EvictionThrottle.attempt` need to know about a blocked node between attempts.
 
 Each throttle owns one `NodeHistories`. It is separate from the throttle's entries, because a throttle that is turned
 off keeps no entries.
@@ -11,14 +11,15 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final
 
 from attrs import define, field
 
 from eviction.decide.backoff import NEEDS_HUMAN
+from eviction.decide.messages import describe_blocked
 from eviction.decide.pods import PodRef
-from eviction.decide.refusal import UNANSWERED, Refusal, describe_refusal
+from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind, describe_refusal
 from eviction.decide.turns import Turns
 
 _MAX_NODES: Final = 10_000
@@ -38,31 +39,54 @@ class NodeHistory:
 
     has_failed: bool = False
     turns: Turns = field(factory=Turns)
-    _logged_causes: dict[PodRef, str] = field(factory=dict)
+    _logged_blocks: set[tuple[RefusalKind, str | None]] = field(factory=set)  # temporary ones, by kind and PDB
+    _logged_causes: dict[PodRef | None, str] = field(factory=dict)  # those that need a person
     _was_unauthorized: bool = False
 
     def forget_logged_causes(self) -> None:
         """Let the same causes be logged again, because a new drain of the node begins."""
+        self._logged_blocks.clear()
         self._logged_causes.clear()
 
-    def refusals_to_log(self, blocked: Mapping[PodRef, Refusal]) -> Mapping[PodRef, Refusal]:
-        """Record an attempt, and return its rejections that need a person, unless all their causes have been logged."""
-        lasting = {pod: refusal for pod, refusal in blocked.items() if self._is_lasting(refusal)}
-        if answered := [refusal for refusal in blocked.values() if refusal.status and refusal.kind not in UNANSWERED]:
+    def lines_to_log(self, node: Hashable, refusals: Sequence[Refusal]) -> list[tuple[str, str]]:
+        """Record the rejections of an attempt, and return a log template and its argument for those with a new cause."""
+        lines = []
+        if temporary := self._new_temporary(refusals):
+            lines.append(("%s", describe_blocked(node, temporary)))
+        if lasting := self._new_lasting(refusals):
+            lines.append(("%s; retrying will not help until the cause is fixed", describe_blocked(node, lasting)))
+        return lines
+
+    def _new_temporary(self, refusals: Sequence[Refusal]) -> list[Refusal]:
+        temporary = [refusal for refusal in refusals if refusal.kind not in NEEDS_HUMAN]
+        # The message is no part of the cause, because a webhook may report its progress there.
+        blocks = {(refusal.kind, refusal.budget) for refusal in temporary}
+        has_new_cause = not blocks <= self._logged_blocks
+        self._logged_blocks |= blocks
+        return temporary if has_new_cause else []
+
+    def _new_lasting(self, refusals: Sequence[Refusal]) -> list[Refusal]:
+        lasting = [refusal for refusal in refusals if self._is_lasting(refusal)]
+        if answered := [refusal for refusal in refusals if refusal.status and refusal.kind not in UNANSWERED]:
             self._was_unauthorized = any(refusal.status == 401 for refusal in answered)
-        # The API server quotes the pod's name, but one missing permission is the same cause for every pod.
-        causes = {pod: describe_refusal(refusal).replace(f'"{pod.name}"', "") for pod, refusal in lasting.items()}
+        causes = {refusal.pod: _cause(refusal) for refusal in lasting}
         has_new_cause = not set(causes.values()) <= set(self._logged_causes.values())
         # A request that failed or was skipped does not show that the pod's earlier cause has been fixed.
-        unknown = {pod for pod, refusal in blocked.items() if not refusal.status or refusal.kind in UNANSWERED}
+        unknown = {refusal.pod for refusal in refusals if not refusal.status or refusal.kind in UNANSWERED}
         self._logged_causes = {pod: cause for pod, cause in self._logged_causes.items() if pod in unknown} | causes
-        return lasting if has_new_cause else {}
+        return lasting if has_new_cause else []
 
     def _is_lasting(self, refusal: Refusal) -> bool:
         # An API server that has just started can reject valid credentials, so one 401 proves nothing.
         if refusal.status == 401 and not self._was_unauthorized:
             return False
         return refusal.kind in NEEDS_HUMAN
+
+
+def _cause(refusal: Refusal) -> str:
+    text = describe_refusal(refusal)
+    # The API server quotes the pod's name, but one missing permission is the same cause for every pod.
+    return text if refusal.pod is None else text.replace(f'"{refusal.pod.name}"', "")
 
 
 class NodeHistories:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field, frozen
 
-from eviction import EvictionThrottle, evict_node
+from eviction import EvictionThrottle, PodRef, evict_node
 from informer import InformerFactory, Metadata, Resource
 from informer.checks.formats import parse_duration
 from informer.cli import render
@@ -129,7 +129,7 @@ async def _eviction(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0, namespace="shop"))
     throttle = EvictionThrottle(interval=30)
     for _ in range(100):
-        result = await evict_node(api, "node-1", [pod], throttle=throttle)
+        result = await evict_node(api, "node-1", [PodRef.of(pod)], throttle=throttle)
     asked = sum(request.path.endswith("/eviction") for request in server.requests)
     screen.fact(
         f"the API server got {render.count(asked, 'eviction request')}; the other attempts were throttled and told why",

@@ -63,6 +63,7 @@ def pdb_rejection(name: str = "web", cause: str = "needs 2 healthy pods and has 
 
 
 EVICTED = Response(201, b'{"kind":"Status","status":"Success"}')
+NO_PODS = Response(200, b'{"kind":"PodList","items":[]}')
 SEVERAL = status(500, SEVERAL_TEXT)
 OVERLOAD = Response(429, b"Too many requests, please try again later.", {"Retry-After": "1"})
 GONE = status(404, 'pods "web-0" not found', reason="NotFound", details={"name": "web-0", "kind": "pods"})
@@ -78,12 +79,15 @@ class FakeApi:
 
     answers: dict[str, Answer] = field(factory=dict)
     version: str = "v1"
+    lookup: Response = NO_PODS
     evictions: list[tuple[str, dict[str, Any]]] = field(factory=list)
     calls: list[tuple[str, str, dict[str, Any]]] = field(factory=list)
 
     async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
         assert not args, "everything beside path and method goes by keyword"
         self.calls.append((method, resource_path, kwargs))
+        if method == "GET" and resource_path.endswith("/pods"):
+            return self.lookup
         if method == "GET":
             assert resource_path == "/api/v1"
             found = {"name": "pods/eviction", "kind": "Eviction", "group": "policy", "version": self.version}

@@ -9,7 +9,7 @@ import pytest
 import eviction
 from eviction import DrainError, blocking
 from informer import ApiError
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.blocking.support import eventually, no_thread_left, open_client, wait_for_ctrl_c
 from tests.processes import interruptible
@@ -140,3 +140,20 @@ def test_ctrl_c_reports_the_eviction_in_flight(server, client):
     with interruptible(), pytest.raises(KeyboardInterrupt):
         blocking.drain(client, "one", on_progress=reports.append, **OPTIONS)
     assert "default/on-one (asked, and may be on its way out)" in reports[-1].message
+
+
+def test_gateways_json_is_no_eviction(server, evictions, client):
+    """When a gateway answers an eviction with 200 and an error, `blocking.drain` should retry that eviction."""
+    answer = faults.Answer(200, b'{"error": "login required"}')
+    server.faults.add(match("create", PODS, subresource="eviction"), answer)
+    reports = []
+    blocking.drain(client, "one", timeout=60, on_progress=reports.append, **OPTIONS)
+    assert any("does not confirm the eviction" in report.message for report in reports)
+    assert evictions.evicted == ["default/on-one"]
+
+
+def test_string_is_no_consent(server, client):
+    """When `blocking.drain` gets the string "false" as a flag, it should raise before it cordons the node."""
+    with pytest.raises(TypeError, match="delete_emptydir_data must be True or False"):
+        blocking.drain(client, "one", delete_emptydir_data="false")
+    assert not is_cordoned(server, "one")

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 
-from eviction import BudgetIndex, EvictionThrottle, Outcome, PassResults, RefusalKind, evict, evict_node
+from eviction import BudgetIndex, EvictionThrottle, Outcome, PassResults, PodRef, RefusalKind, evict, evict_node
 from informer import ApiListerWatcher, SharedInformer
 from informer.testing import match
 from informer.testing.eviction import BUDGETS, PODS, budget
@@ -90,7 +90,7 @@ class Drain:
             self.woken.clear()
             results = PassResults(floor=1.0, clock=self.clock)
             for node in nodes:
-                pods = [pod for pod in self.server.objects(PODS) if pod["spec"]["nodeName"] == node]
+                pods = [PodRef.of(pod) for pod in self.server.objects(PODS) if pod["spec"]["nodeName"] == node]
                 results.add(node, await visit(self, node, pods))
             if results.requeue.delay is None:
                 return
@@ -101,7 +101,7 @@ class Drain:
         return (await evict_node(self.api, node, pods, throttle=self.throttle, budgets=self.budgets)).requeue
 
     async def with_own_client(self, node, pods):
-        """Make the same calls as `visit` in `evict_promptly`, which cannot run on the virtual clock because it blocks."""
+        """Make the calls that an asynchronous client needs in place of `EvictionThrottle.attempt`."""
         mark = self.throttle.mark()
         permit = self.throttle.acquire(node)
         if permit:

@@ -636,7 +636,7 @@ async def test_all_pods_are_evicted_once_a_trial_eviction_succeeds(world: IndexH
     world.clock.advance(30)
     second = await evict_node(api, "n1", pods, throttle=world.throttle, budgets=world.index)
     assert {one.outcome for one in second.results} == {Outcome.EVICTED}
-    assert second.requeue == Requeue.DONE
+    assert second.requeue == Requeue.after(1)
 
 
 async def test_two_nodes_blocked_by_one_pdb_send_only_one_eviction(world: IndexHarness) -> None:
@@ -738,7 +738,9 @@ async def test_empty_selector_depends_on_the_api_version(
             await informer.wait_for_sync(timeout=10)
             await asyncio.sleep(0.1)
             assert index.verdict(one) == verdict
-            result = await evict_node(api, "n1", [one], throttle=EvictionThrottle(clock=clock), budgets=index)
+            result = await evict_node(
+                api, "n1", [PodRef.of(one)], throttle=EvictionThrottle(clock=clock), budgets=index
+            )
         assert (result.results[0].outcome is Outcome.EVICTED) is evicted
 
 

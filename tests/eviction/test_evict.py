@@ -10,7 +10,7 @@ from typing import Any
 import aiohttp
 import pytest
 from attrs import frozen
-from kubernetes_asyncio.client import ApiClient, ApiException, CoreV1Api, V1ObjectMeta, V1Pod
+from kubernetes_asyncio.client import ApiClient, ApiException, CoreV1Api, V1Pod
 
 from eviction import (
     Deadline,
@@ -26,6 +26,7 @@ from eviction import (
 )
 from eviction.send.evict import EvictResult
 from informer import KubeObject
+from tests.models.reading import read
 
 from .evicting import (
     BUDGET_TEXT,
@@ -200,10 +201,12 @@ async def test_every_pod_form_is_accepted(api: FakeApi, form: str) -> None:
     """When a pod is passed as a dict, a `V1Pod`, an informer's `KubeObject` or a `PodRef`, both `evict` and
     `evict_node` should evict it.
     """
-    body = {"metadata": {"name": "web-0", "namespace": "shop", "uid": "U1"}, "spec": {}}
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": True}
+    metadata = {"name": "web-0", "namespace": "shop", "uid": "U1", "ownerReferences": [owner]}
+    body = {"metadata": metadata, "spec": {"containers": [], "dnsPolicy": "ClusterFirst"}}
     made: dict[str, Any] = {
         "dict": body,
-        "model": V1Pod(metadata=V1ObjectMeta(name="web-0", namespace="shop", uid="U1")),
+        "model": read(V1Pod, body),
         "informer's object": KubeObject.parse(json.dumps(body).encode()),
         "reference": PodRef(name="web-0", namespace="shop", uid="U1"),
     }
@@ -354,29 +357,32 @@ async def test_successful_eviction_clears_the_retry_state_of_its_node(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
     """When `evict_node` retries a pod that a PDB blocked earlier and the eviction succeeds, it should forget the
-    earlier rejection and tell the caller that no further retry is needed.
+    earlier rejection and ask only for the requeue that sees the pod stop.
     """
     api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
     clock.advance(30)
     api.answers = {}
     result = await evict_node(api, "n1", [pod("a")], throttle=throttle)
-    assert (result.requeue, result.message, dict(result.blocked)) == (Requeue.DONE, "", {})
+    assert (result.requeue, result.message, dict(result.blocked)) == (Requeue.after(1), "", {})
     assert throttle.snapshot() == []
 
 
 @pytest.mark.parametrize("pods", [[], [pod("a", terminating=True)]], ids=["empty", "only terminating"])
-async def test_retry_delay_is_dropped_once_no_pod_is_left_to_evict(
-    api: FakeApi, throttle: EvictionThrottle, pods: list[PodRef]
+async def test_call_with_nothing_to_evict_keeps_a_running_delay(
+    api: FakeApi, throttle: EvictionThrottle, clock: Clock, pods: list[PodRef]
 ) -> None:
-    """When a PDB blocked an eviction earlier but the node now has no pod left to evict, `evict_node` should cancel the
-    node's retry delay and request no requeue.
+    """When a node's pods are split between two calls and one has nothing to evict, it should still send the blocked
+    eviction only once in 30 s.
     """
     api.answers = {"b": pdb_rejection()}
-    await evict_node(api, "n1", [pod("b")], throttle=throttle)
-    result = await evict_node(api, "n1", pods, throttle=throttle)
-    assert (result.requeue, len(result.results)) == (Requeue.DONE, len(pods))
-    assert throttle.peek("n1") is None
+    for _ in range(60):
+        await evict_node(api, "n1", [pod("b")], throttle=throttle)
+        result = await evict_node(api, "n1", pods, throttle=throttle)
+        assert (len(result.results), result.message) == (len(pods), "")
+        clock.advance(1)
+    assert api.count("b") == 2
+    assert result.requeue == Requeue.DONE
 
 
 async def test_drain_deadline_shortens_the_retry_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
@@ -385,7 +391,8 @@ async def test_drain_deadline_shortens_the_retry_delay(api: FakeApi, throttle: E
     """
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
-    for name in ("a", "free"):
+    api.answers["gone"] = GONE
+    for name in ("a", "gone"):
         result = await evict_node(api, f"node-{name}", [pod(name)], throttle=throttle, deadline=deadline)
         assert result.requeue == Requeue.after(10)
     clock.advance(4)
@@ -402,10 +409,15 @@ async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: Evicti
     before = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
     clock.advance(10)
     result = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
-    assert (result.requeue, result.results, result.message) == (Requeue.NOW, (), before.message)
+    assert (result.requeue, result.results, result.message) == (
+        Requeue.NOW,
+        (),
+        f"{before.message}; time is up; 1 pod remaining: default/a",
+    )
     clock.advance(60)
     result = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
-    assert (result.requeue, result.results, result.denied) == (Requeue.NOW, (), None)
+    assert (result.requeue, result.results, result.denied) == (Requeue.after(30), (), None)
+    assert result.message == "n1: time is up; 1 pod remaining: default/a"
     assert len(api.evictions) == 1, "not even when the throttle would allow it"
 
 

@@ -154,11 +154,11 @@ def test_invalid_delay_is_rejected(value: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("at", "left", "expired"), [(0, 10.0, False), (9.9, 0.1, False), (10, 0.0, True), (15, 0.0, True)]
+    ("at", "left", "expired"), [(0, 10.0, False), (9.9, 0.1, False), (10, 0.0, True), (15, 5.0, True)]
 )
 def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: bool) -> None:
     """When a 30 s requeue would overshoot a 10 s deadline, `Deadline.clamp` should shorten it to the remaining time, or
-    to zero once the deadline has passed.
+    to the time for which the deadline has been overdue.
     """
     clock = Clock(0.0)
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -263,7 +263,7 @@ async def test_eviction_response_determines_the_reported_cause_and_retry_delay(
     result = await evict_node(api, "n1", [ref], throttle=throttle)
     found = result.results[0]
     assert (found.outcome if found.refusal is None else found.refusal.kind) == kind
-    assert result.requeue == (Requeue.DONE if wait is None else Requeue.after(wait))
+    assert result.requeue.delay == (1 if kind == "evicted" else wait)
     if found.refusal is not None:
         assert "n1" in result.message
         assert "default/web-0" in result.message

@@ -18,6 +18,7 @@ from tests.models.reading import LIBRARIES, REQUIRED, make, read
 
 PHASES = ["Pending", "Running", "Succeeded", "Failed"]
 OWNERS = ["ReplicaSet", "DaemonSet"]
+SECRET = {"secret": {"secretName": "token"}}
 POLICIES = ["AlwaysAllow", "IfHealthyBudget"]
 VERSIONS = ["policy/v1", "policy/v1beta1"]
 
@@ -70,7 +71,8 @@ def random_pod(rng):
     return {
         "kind": "Pod",
         "metadata": {"name": "web", "namespace": "shop", "uid": "1", **metadata},
-        "spec": some(rng, 0.8, volumes=[some(rng, 0.2, emptyDir={}) for _ in range(2)]),
+        "spec": {"dnsPolicy": "Default"}
+        | some(rng, 0.8, volumes=[some(rng, 0.2, emptyDir={}) or SECRET for _ in range(2)]),
         **some(rng, 0.9, status=some(rng, 0.8, phase=rng.choice(PHASES), conditions=[ready])),
     }
 
@@ -187,10 +189,10 @@ def test_selector_with_one_unset_field():
         assert verdicts(budget, [pod("web", labels={"app": "web"})]) == [verdict]
 
 
-def test_unset_spec_keeps_its_warning(caplog):
-    """When a pod's `spec` is `UNSET`, it should select the pod, and warn that its emptyDir data is unprotected."""
-    assert len(pods_to_evict([struct("metadata", "spec")(pod("web")["metadata"])])) == 1
-    assert "cannot protect emptyDir data" in caplog.text
+def test_unset_spec_is_refused():
+    """When a pod's `spec` is `UNSET`, it should refuse the pod, because its emptyDir volumes cannot be seen."""
+    with pytest.raises(ValueError, match="cannot show"):
+        pods_to_evict([struct("metadata", "spec")(pod("web")["metadata"])])
 
 
 @pytest.mark.parametrize("value", ["Pod", "pod", 1])
@@ -301,3 +303,31 @@ def test_partial_selector_with_labels_is_used(app, verdict):
 def test_empty_selector_of_a_complete_class_blocks(selector, labels, expressions):
     """When a selector is empty and its class declares both fields, it should select every pod."""
     assert verdict_of_selector(selector, match_labels=labels, match_expressions=expressions) == "blocked"
+
+
+BLOCKING = {
+    "metadata": {"name": "web", "namespace": "shop"},
+    "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}},
+    "status": {"disruptionsAllowed": 0, "expectedPods": 1},
+}
+
+
+@pytest.mark.parametrize(
+    "budget",
+    [
+        pytest.param(struct("metadata", "status")(BLOCKING["metadata"], {"disruptionsAllowed": 0}), id="class"),
+        pytest.param(BLOCKING | {"spec": struct("minAvailable")(1), "status": {}}, id="class of the spec"),
+        pytest.param(BLOCKING | {"spec": {"selector": struct("matchExpressions")(None)}}, id="class of the selector"),
+        pytest.param({"metadata": BLOCKING["metadata"], "status": {"disruptionsAllowed": 0}}, id="dict"),
+        pytest.param(BLOCKING | {"spec": {"minAvailable": 1}}, id="dict of the spec"),
+    ],
+)
+def test_budget_that_cannot_show_its_selector_is_unknown(budget):
+    """When a model omits a PDB's selector, it should not predict that the PDB selects no pod, or every pod."""
+    assert verdicts(budget, [pod("web", labels={"app": "web"})]) == ["unknown"]
+
+
+def test_pod_that_cannot_show_its_labels_is_unknown():
+    """When a pod's class omits its labels, it should not predict that no PDB selects the pod."""
+    metadata = struct("name", "namespace", "uid")("web", "shop", "1")
+    assert verdicts(BLOCKING, [{"metadata": metadata}]) == ["unknown"]

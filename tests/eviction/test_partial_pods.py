@@ -1,13 +1,12 @@
-"""`pods_to_evict` warns about a class that cannot show an emptyDir volume, and selects the same pods regardless."""
+"""`pods_to_evict` refuses a pod object that cannot show what its eviction would destroy."""
 
 import dataclasses
 import json
-import logging
-import uuid
+from contextlib import nullcontext
 from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
-from unittest.mock import MagicMock, Mock, patch
+from unittest.mock import Mock
 
 import attrs
 import msgspec
@@ -16,7 +15,6 @@ from kubernetes_asyncio.client import V1Pod
 
 from eviction import pods_to_evict
 from informer import InformerFactory, KubeObject, Metadata, checks
-from informer.codec import raw_json
 from informer.resources import PODS
 from informer.testing import FakeApiServer
 from tests.eviction.test_pods import pod
@@ -41,7 +39,7 @@ every_field = pytest.mark.parametrize("missing", ["spec", "volumes", "emptyDir"]
 
 
 def model(kind, missing=None):
-    """Define a pod class that no warning has named yet, and return a function that converts a dict to that class."""
+    """Define a pod class, and return a function that converts a dict to that class."""
 
     def define(name, /, **hints):
         hints.pop(missing, None)
@@ -50,7 +48,7 @@ def model(kind, missing=None):
 
     make_volume = define("Volume", name=str, emptyDir=dict | None)
     make_spec = define("Spec", nodeName=str | None, volumes=list)
-    make_pod = define(f"Pod{uuid.uuid4().hex}", metadata=dict, spec=object, status=dict)
+    make_pod = define("Pod", metadata=dict, spec=object, status=dict)
 
     def convert(body):
         volumes = [make_volume(volume) for volume in body["spec"].get("volumes", [])]
@@ -64,48 +62,44 @@ def selected(pods, **options):
 
 
 def assert_is_protected(convert):
-    assert selected([convert(pod("plain")), convert(pod("bare") | {"spec": {}})]) == ["plain", "bare"]
+    assert selected([convert(pod("plain")), convert(pod("bare") | {"spec": {"dnsPolicy": "Default"}})]) == [
+        "plain",
+        "bare",
+    ]
     with pytest.raises(ValueError, match=r"with an emptyDir volume .*: shop/cache"):
         pods_to_evict([convert(pod("cache", emptydir=True))])
 
 
 @every_kind
 @every_field
-def test_partial_class_causes_one_warning(kind, missing, caplog):
-    """When a class lacks a field on the path to `emptyDir`, it should select its pods, and warn once for each class."""
-    for convert in (model(kind, missing), model(kind, missing)):
-        caplog.clear()
-        pods = [convert(pod("cache", emptydir=True)), convert(pod("plain"))]
-        assert selected(pods) == selected(pods, force=True) == ["cache", "plain"]
-        ((logger, level, message),) = caplog.record_tuples
-        assert (logger, level) == ("eviction.drain", logging.WARNING)
-        assert f".{type(pods[0]).__name__} lacks spec.volumes[].emptyDir; pass complete pods" in message
+def test_partial_class_is_refused(kind, missing):
+    """When a class lacks a field on the path to `emptyDir`, it should refuse its pods, also with `force`."""
+    convert = model(kind, missing)
+    with pytest.raises(ValueError, match=r"cannot show spec\.volumes\[\]\.emptyDir .*: shop/cache, shop/plain"):
+        pods_to_evict([convert(pod("cache", emptydir=True)), convert(pod("plain"))], force=True)
 
 
 @every_kind
 @every_field
-def test_no_warning_if_no_data_is_at_risk(kind, missing, caplog):
-    """When the caller accepts the loss, or a partial pod has finished or is skipped, it should not warn."""
+def test_partial_class_is_accepted_if_no_data_is_at_risk(kind, missing):
+    """When the caller accepts the loss, or a partial pod has finished or is skipped, it should not raise."""
     convert = model(kind, missing)
     assert selected([convert(pod("cache", emptydir=True))], delete_emptydir_data=True) == ["cache"]
     assert selected([convert(pod("job", phase="Succeeded")), convert(pod("agent", "DaemonSet"))]) == ["job"]
-    assert caplog.messages == []
 
 
 @every_kind
-def test_complete_class_is_protected_without_a_warning(kind, caplog):
-    """When a class declares `spec.volumes[].emptyDir`, it should raise for such a volume, and never warn."""
+def test_complete_class_is_protected(kind):
+    """When a class declares `spec.volumes[].emptyDir`, it should raise for such a volume."""
     assert_is_protected(model(kind))
-    assert caplog.messages == []
 
 
-def test_one_volume_class_with_the_field_is_enough(caplog):
-    """When only one of a pod's volume classes declares `emptyDir`, it should protect that volume without a warning."""
+def test_one_volume_class_with_the_field_is_enough():
+    """When only one of a pod's volume classes declares `emptyDir`, it should protect that volume."""
     cache = model(KINDS["attrs"])(pod("cache", emptydir=True))
     cache.spec.volumes += model(KINDS["attrs"], "emptyDir")(pod("plain")).spec.volumes
     with pytest.raises(ValueError, match="with an emptyDir volume"):
         pods_to_evict([cache])
-    assert caplog.messages == []
 
 
 class Wrapper:
@@ -145,16 +139,55 @@ FORMS = {
 
 
 @pytest.mark.parametrize("convert", FORMS.values(), ids=FORMS)
-def test_complete_pod_is_protected_without_a_warning(convert, caplog):
-    """When a pod keeps all of its fields, it should raise for an emptyDir volume, and not warn about unset fields."""
+def test_complete_pod_is_protected(convert):
+    """When a pod keeps all of its fields, it should raise for an emptyDir volume, and accept unset fields."""
     assert_is_protected(convert)
-    assert caplog.messages == []
 
 
-@pytest.mark.parametrize("double", [Mock, MagicMock, SimpleNamespace, dict])
-def test_double_without_a_spec_causes_no_warning(double, caplog):
-    """When a user's test passes a stand-in that has only metadata, it should select the pod without a warning."""
-    assert (selected([double(metadata=pod("web")["metadata"])]), caplog.messages) == (["web"], [])
+@pytest.mark.parametrize("double", [Mock, SimpleNamespace, dict])
+def test_object_without_a_spec_is_refused(double):
+    """When an object has only metadata, it should refuse the pod."""
+    with pytest.raises(ValueError, match="cannot show"):
+        pods_to_evict([double(metadata=pod("web")["metadata"])])
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_whole"),
+    [
+        ({"nodeName": "n1"}, False),
+        ({"containers": [{"name": "main"}]}, False),
+        ({"volumes": [{"name": "cache"}]}, False),
+        ({"volumes": [{"name": "c", "configMap": {}}, {"name": "cache", "configMap": None}]}, False),
+        ({"volumes": [{"name": "cache"}], "dnsPolicy": "Default"}, False),
+        ({"volumes": [{"name": "c", "configMap": {}}]}, True),
+        ({"volumes": [{"name": "new", "empty_dir": None}]}, True),
+        ({"volumes": []}, True),
+        ({"dnsPolicy": "Default"}, True),
+    ],
+    ids=str,
+)
+def test_dict_must_prove_that_it_is_whole(spec, is_whole):
+    """When a pod is a dict, as a `TypedDict` gives, it should be accepted only if no volume can be missing from it."""
+    with nullcontext() if is_whole else pytest.raises(ValueError, match="cannot show"):
+        assert selected([pod("web") | {"spec": spec}]) == ["web"]
+
+
+def test_informers_object_is_whole_if_it_has_a_spec():
+    """When a pod is a `KubeObject`, it should be accepted with any spec, and refused if it has only metadata."""
+    assert selected([FORMS["KubeObject"](pod("web") | {"spec": {}})]) == ["web"]
+    with pytest.raises(ValueError, match="cannot show"):
+        pods_to_evict([FORMS["KubeObject"]({"metadata": pod("web")["metadata"]})])
+
+
+@every_kind
+@pytest.mark.parametrize("missing", ["ownerReferences", "annotations"])
+def test_class_without_owners_or_annotations_is_always_refused(kind, missing):
+    """When a class cannot show that a pod is static or a DaemonSet's, it should refuse the pod whatever the flags."""
+    values = pod("agent", "DaemonSet", annotations={})["metadata"]
+    del values[missing]
+    metadata = kind("Metadata", [(name, object) for name in values])(**values)
+    with pytest.raises(ValueError, match=f"lacks metadata.{missing};"):
+        pods_to_evict([pod("agent") | {"metadata": metadata}], force=True, delete_emptydir_data=True)
 
 
 def test_spec_of_a_finished_pod_is_not_read():
@@ -168,17 +201,6 @@ def test_spec_of_a_finished_pod_is_not_read():
     assert selected([Job()]) == ["job"]
 
 
-def test_ordinary_pod_is_not_decoded_again():
-    """When it protects the emptyDir data of an informer's ordinary pod, it should decode only `spec` for that, once."""
-
-    def decoded_fields(**options):
-        with patch.object(raw_json, "decode_member", wraps=raw_json.decode_member) as decode:
-            pods_to_evict([FORMS["KubeObject"](pod("web"))], **options)
-        return [call.args[1] for call in decode.call_args_list]
-
-    assert decoded_fields() == [*decoded_fields(delete_emptydir_data=True), "spec"]
-
-
 @attrs.frozen
 class SlimSpec:
     node_name: str = ""
@@ -190,18 +212,15 @@ class SlimPod:
     spec: SlimSpec
 
 
-async def test_partial_and_quarantined_pods_of_an_informer_cause_warnings(caplog):
-    """When the pods come from an informer with a partial model, or from its quarantine, it should name each class."""
+async def test_partial_and_quarantined_pods_of_an_informer_are_refused():
+    """When the pods come from an informer with a partial model, or from its quarantine, it should refuse them."""
     async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.create(PODS, pod("valid", emptydir=True))
         server.create(PODS, pod("invalid", emptydir=True, labels={"ttl": "1"}))
         lister = factory.informer(PODS, model=SlimPod, checks=[checks.duration("metadata.labels.ttl")]).lister
         await factory.wait_for_sync(timeout=10)
-        caplog.clear()
-        assert selected([*lister.list(), *lister.withheld()]) == ["valid", "invalid"]
+        for pods in (lister.list(), lister.withheld()):
+            with pytest.raises(ValueError, match=r"pass whole pods.*to_dict\(\)"):
+                pods_to_evict(pods)
         with pytest.raises(ValueError, match="with an emptyDir volume"):
             pods_to_evict(entry.to_dict() for entry in lister.withheld())
-    of_model, of_quarantine = caplog.messages
-    assert "SlimPod lacks" in of_model
-    assert "QuarantinedObject lacks" in of_quarantine
-    assert "to_dict()" in of_quarantine

@@ -130,12 +130,23 @@ def test_static_pod_of_the_dynamic_client_is_skipped() -> None:
     assert [ref.name for ref in selected] == ["web"]
 
 
-def test_emptydir_of_a_pykube_pod_causes_one_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """When a pykube-ng pod would lose its emptyDir data without consent, it should warn once about that pod."""
+def test_pykube_pod_is_read_through_its_dict() -> None:
+    """When pods come from pykube-ng, which keeps their spec in `obj`, it should protect their emptyDir data."""
     raw = [pod("cache", emptydir=True), pod("plain"), pod("job", emptydir=True, phase="Succeeded")]
     pods = [SimpleNamespace(obj=one, metadata=one["metadata"]) for one in raw]
-    selected = pods_to_evict(pods, delete_emptydir_data=True)
-    assert caplog.messages == []
-    assert pods_to_evict(pods) == pods_to_evict(pods) == selected
-    (message,) = caplog.messages
-    assert "/cache' is selected although its emptyDir data will be lost" in message
+    assert len(pods_to_evict(pods, delete_emptydir_data=True)) == 3
+    with pytest.raises(ValueError, match=r"with an emptyDir volume .*: shop/cache$"):
+        pods_to_evict(pods)
+
+
+@pytest.mark.parametrize("flag", ["force", "delete_emptydir_data"])
+def test_flag_must_be_a_bool(flag: str) -> None:
+    """When a flag is the string "false", it should raise instead of taking that for consent."""
+    with pytest.raises(TypeError, match=f"{flag} must be True or False"):
+        pods_to_evict([pod("cache", None, emptydir=True)], **{flag: "false"})
+
+
+def test_terminating_pod_needs_no_consent() -> None:
+    """When an unmanaged pod with an emptyDir volume is terminating, it should be selected, so that it is waited for."""
+    (ref,) = pods_to_evict([pod("cache", None, emptydir=True, deletionTimestamp="2030-01-01T00:00:00Z")])
+    assert ref.terminating

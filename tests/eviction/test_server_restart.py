@@ -14,9 +14,12 @@ PDB = pdb_rejection()
 
 async def last_delay(throttle, clock, attempts, **options):
     """Make one attempt for each list of responses, and return the delay after the last one."""
-    for responses in attempts:
+    for number, responses in enumerate(attempts):
         api = FakeApi(dict(zip("abc", responses, strict=False)))
-        result = await evict_node(api, "n1", [*map(pod, api.answers)], throttle=throttle, **options)
+        pods = [
+            pod(name, f"{name}-{attempts[:number].count([EVICTED])}") for name in api.answers
+        ]  # new ones after a success
+        result = await evict_node(api, "n1", pods, throttle=throttle, **options)
         assert api.evictions
         clock.advance(result.requeue.delay or 0)
     return result.requeue.delay

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from eviction import Deadline, EvictionThrottle, PassResults, Requeue, evict_node, soonest
+from eviction import Deadline, EvictionThrottle, PassResults, PodRef, Requeue, evict_node, soonest
 from informer.testing.eviction import BUDGETS, PODS, FakeEvictions, budget
 
 
@@ -12,7 +12,7 @@ async def test_throttle(server, api):
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
     db, web = (
-        server.create(PODS, {"metadata": {"name": app, "labels": {"app": app}}, "status": ready})
+        PodRef.of(server.create(PODS, {"metadata": {"name": app, "labels": {"app": app}}, "status": ready}))
         for app in ("db", "web")
     )
     throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
@@ -32,7 +32,7 @@ def test_earliest_wins():
     """When several parts of a pass ask to come again, the earliest should win, within its deadline and despite errors."""
     assert soonest(Requeue.after(30), Requeue.DONE, Requeue.after(5)) == Requeue.after(5)
     results = PassResults(clock=lambda: 0.0)
-    results.add("slow", Requeue.after(600), deadline=Deadline(12, clock=lambda: 0.0))
+    results.add("slow", Requeue.after(600), deadline=Deadline(12, 0.0, lambda: 0.0))
     with results.collect("broken"):
         raise ValueError("no such pool")
     results.add("done", Requeue.DONE)

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from eviction import EvictionMetrics, EvictionThrottle, evict_node
+from eviction import EvictionMetrics, EvictionThrottle, PodRef, evict_node
 from informer.testing.eviction import PODS, FakeEvictions
 from tests.released.shop_operator import SHOPS, reconcile
 
@@ -54,7 +54,7 @@ async def test_metrics(server, api, start, registry):
     pod, throttle = server.create(PODS, {"metadata": {"name": "a"}}), EvictionThrottle(clock=lambda: 0.0)
     metrics = EvictionMetrics(registry, throttle=throttle)
     for _ in range(2):
-        await evict_node(api, "node-1", [pod], throttle=throttle, metrics=metrics)
+        await evict_node(api, "node-1", [PodRef.of(pod)], throttle=throttle, metrics=metrics)
     found = {
         (sample.name, family.type, ",".join(sorted(sample.labels)))
         for family in registry.collect()

@@ -9,6 +9,7 @@ from typing import Final
 
 from attrs import frozen
 
+from eviction.decide.arguments import require_flags
 from eviction.decide.pods import FINISHED, is_daemon, losses, stays
 from eviction.decide.seconds import at_least
 from eviction.drains.decide.pod_state import Order
@@ -125,16 +126,6 @@ def _compile_last(selector: str) -> Callable[[Mapping[str, str]], bool]:
     if not require_selector("last", selector).strip():
         return lambda _labels: False
     return compile_label_selector(selector)
-
-
-def require_flags(**flags: object) -> None:
-    """Raise TypeError for a flag that is not True or False.
-
-    Otherwise the string "false", read from an environment variable, would switch on an option such as `force`.
-    """
-    for name, flag in flags.items():
-        if flag not in (True, False):
-            raise TypeError(f"{name} must be True or False, not {flag!r}")
 
 
 def limit_seconds(limit: float | timedelta | None, name: str) -> float | None:

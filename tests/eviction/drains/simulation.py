@@ -136,7 +136,8 @@ class Simulation(FakeApiServer):
             spec["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
             detach = self.attach(node, name, detaches_after)
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-        self.create(PODS, {"metadata": meta, "spec": {"nodeName": node, **spec}, "status": status})
+        defaults = {"nodeName": node, "dnsPolicy": "ClusterFirst"}
+        self.create(PODS, {"metadata": meta, "spec": defaults | spec, "status": status})
         again = (lambda: self.pod(node, app, owner=owner, comes_back=True, **spec)) if comes_back else None
         if moves_to is not None:
             again = partial(self._replace, *moves_to, app, owner, spec)

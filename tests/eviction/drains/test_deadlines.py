@@ -115,6 +115,6 @@ async def test_every_requeue_of_evict_node_carries_the_deadline(server, api):
     server.budget("web", 0)
     blocked, free = ([server.get(PODS, server.pod("n0", app))] for app in ("web", "free"))
     throttle = EvictionThrottle()
-    for node, pods in [("a", blocked), ("a", blocked), ("b", free), ("c", [])]:
+    for node, pods, delay in [("a", blocked, 10), ("a", blocked, 10), ("b", free, 1), ("c", [], 10)]:
         requeue = (await evict_node(api, node, pods, throttle=throttle, deadline=in_seconds(10))).requeue
-        assert (requeue.delay, requeue.deadline_in) == pytest.approx((10, 10))
+        assert (requeue.delay, requeue.deadline_in) == pytest.approx((delay, 10))

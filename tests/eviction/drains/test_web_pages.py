@@ -1,4 +1,4 @@
-"""A proxy's web page with the status 200 is not an accepted eviction."""
+"""A proxy's web page or JSON error with the status 200 is not an accepted eviction."""
 
 import asyncio
 
@@ -39,7 +39,20 @@ async def test_web_page_is_a_transient_refusal(server, api, status, body):
     )
 
 
-@pytest.mark.parametrize("body", [b"", b" ", b"{}", b"null", b"ok <b>", b'"<"', b'{"message": "<none>"}'])
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b" ",
+        b"{}",
+        b"null",
+        b"ok <b>",
+        b'"<"',
+        b'{"status": "Success"}',
+        b'{"kind": "Eviction"}',
+        b'{"metadata": {}}',
+    ],
+)
 async def test_any_other_2xx_is_an_eviction(server, api, body):
     """When an eviction gets a 2xx with any other body, as from a mock, it should count as accepted."""
     intercept(server, 200, body)
@@ -69,3 +82,14 @@ async def test_drain_reports_the_web_page(server, api, disable_eviction):
     with pytest.raises(DrainError, match=CAUSE) as raised:
         await drain(api, "n0", timeout=60, disable_eviction=disable_eviction)
     assert preview.nodes["n0"].evicted == raised.value.result.nodes["n0"].evicted == ()
+
+
+@pytest.mark.parametrize("body", [b'{"error": "login required"}', b'{"kind": "Status", "status": "Failure"}'])
+@pytest.mark.parametrize("status", [200, 202])
+async def test_gateways_json_is_a_transient_refusal(server, api, status, body):
+    """When an eviction gets a 2xx with JSON that confirms nothing, it should not count as accepted, also in a drain."""
+    intercept(server, status, body)
+    assert (await evict(api, server.objects(PODS)[0])).refusal.kind is RefusalKind.TRANSIENT
+    with pytest.raises(DrainError, match="does not confirm the eviction") as raised:
+        await drain(api, "n0", timeout=60)
+    assert "login" not in str(raised.value)

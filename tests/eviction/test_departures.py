@@ -1,0 +1,254 @@
+"""What `evict_node` does after an eviction: it waits for the pod, does not repeat itself, and knows a replacement."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from eviction import Deadline, EvictionThrottle, Outcome, PodRef, Requeue, evict_node, pods_to_evict
+from informer.resources import PODS
+from informer.testing import now
+
+from .drains.simulation import TOLERATES, Simulation
+from .evicting import GONE, OVERLOAD, FakeApi, Response, pdb_rejection, pod, status
+
+DENIED = status(403, "cannot list pods")
+
+
+def listing(**fields):
+    return Response(200, json.dumps({"kind": "PodList", "items": [fields]}).encode())
+
+
+def lookups(api):
+    return sum(path.endswith("/pods") for _, path, _ in api.calls)
+
+
+class Node:
+    """Calls `evict_node` for the node `n0` of a simulated cluster."""
+
+    def __init__(self, server, api):
+        self.server, self.api = server, api
+        self.throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+
+    def pods(self):
+        return [one for one in self.server.objects(PODS) if one["spec"]["nodeName"] == "n0"]
+
+    async def call(self, pods=None, **options):
+        return await evict_node(
+            self.api, "n0", self.pods() if pods is None else pods, throttle=self.throttle, **options
+        )
+
+    async def until_done(self, pods=None):
+        results = [await self.call(pods)]
+        while results[-1].requeue != Requeue.DONE:
+            assert self.server.elapsed < 3600, "the loop does not end"
+            await asyncio.sleep(results[-1].requeue.delay)
+            results.append(await self.call(pods))
+        return results
+
+    async def every_second(self, seconds):
+        for _ in range(seconds):
+            result = await self.call()
+            await asyncio.sleep(1)
+        return result
+
+
+@pytest.fixture
+async def server():
+    async with Simulation() as server:
+        server.nodes(1)
+        yield server
+
+
+@pytest.fixture
+async def node(server, api):
+    return Node(server, api)
+
+
+# ---------------------------------------------------------------- which pods are evicted
+
+
+async def test_daemon_set_pods_and_static_pods_stay(server, node):
+    """When it is given all pods of a node, it should evict only those that a drain would evict."""
+    web, *staying = (server.pod("n0", owner.lower(), owner=owner) for owner in ("ReplicaSet", "DaemonSet", "Node"))
+    await node.until_done()
+    assert ([name for _, name in server.asked], sorted(server.on("n0"))) == ([web], staying)
+
+
+@pytest.mark.parametrize("risk", [{"owner": ""}, {"volumes": [{"name": "cache", "emptyDir": {}}]}], ids=str)
+async def test_loss_needs_consent(server, node, risk):
+    """When a pod is unmanaged or has an emptyDir volume, it should evict nothing unless the caller has chosen that pod."""
+    server.pod("n0", "web")
+    server.pod("n0", "cache", **risk)
+    with pytest.raises(ValueError, match=r"default/cache-1; .* pods_to_evict\(pods, "):
+        await node.call()
+    assert server.asked == []
+    await node.call(pods_to_evict(node.pods(), force=True, delete_emptydir_data=True))
+    assert len(server.evicted) == 2
+    await node.until_done()  # The pods are terminating, so they need no consent.
+
+
+# ---------------------------------------------------------------- waiting for the pods
+
+
+@pytest.mark.parametrize("is_fixed", [True, False], ids=["fixed list", "fresh list"])
+async def test_done_only_once_the_pods_are_gone(server, node, is_fixed):
+    """When pods need 100 s to stop, it should back off from 1 s to 30 s with an empty message, and evict each once."""
+    for _ in range(3):
+        server.pod("n0", stops_after=100)
+    results = await node.until_done(node.pods() if is_fixed else None)
+    assert [result.requeue.delay for result in results] == pytest.approx([1, 1, 2, 4, 8, 16, 30, 30, 30, None], abs=0.1)
+    assert ({result.message for result in results}, server.on("n0"), len(server.asked)) == ({""}, [], 3)
+    assert sum(request.verb == "list" for request in server.requests) == 8 + 3 * is_fixed
+
+
+async def test_frequent_calls_cause_no_more_lookups(server, node):
+    """When it is called every second while a pod terminates, it should look the pod up only after each delay."""
+    server.pod("n0", stops_after=None)
+    await node.every_second(60)
+    assert sum(request.verb == "list" for request in server.requests) == 6
+
+
+async def test_stuck_pod_is_named_after_five_minutes(server, node, caplog):
+    """When a pod does not stop, it should name the pod after five minutes, log that once, and keep requeueing."""
+    server.pod("n0", stops_after=None)
+    assert (await node.every_second(299)).message == ""
+    result = await node.every_second(60)
+    assert caplog.messages == [result.message] == ["n0: 1 pod not seen to stop within five minutes: default/web-0"]
+    assert (result.requeue.delay <= 30, len(server.asked)) == (True, 1)
+
+
+@pytest.mark.parametrize(
+    ("lookup", "outcome", "delay"),
+    [
+        pytest.param(listing(metadata={"uid": "successor"}), Outcome.GONE, None, id="replaced"),
+        pytest.param(listing(metadata={"uid": "uid-of-a"}, status={"phase": "Failed"}), Outcome.TERMINATING, None, id="finished"),
+        pytest.param(listing(metadata={"uid": "uid-of-a"}), Outcome.TERMINATING, 1, id="running"),
+        pytest.param(DENIED, Outcome.TERMINATING, 1, id="forbidden"),
+        pytest.param(GONE, Outcome.TERMINATING, 1, id="404"),
+        pytest.param(Response(200, b'{"items": []}'), Outcome.TERMINATING, 1, id="no PodList"),
+        pytest.param(Response(200, b"<html>"), Outcome.TERMINATING, 1, id="web page"),
+    ],
+)  # fmt: skip
+async def test_only_a_pod_list_proves_that_a_pod_has_stopped(throttle, clock, lookup, outcome, delay):
+    """When it looks up an evicted pod, it should be done only if a `PodList` shows the pod gone or finished."""
+    api = FakeApi(lookup=lookup)
+    await evict_node(api, "n1", [pod("a")], throttle=throttle)
+    clock.advance(1)
+    result = await evict_node(api, "n1", [pod("a")], throttle=throttle)
+    assert (result.results[0].outcome, result.requeue.delay, api.count("a")) == (outcome, delay, 1)
+
+
+async def test_finished_pod_is_not_waited_for(throttle):
+    """When it evicts a pod that has finished, it should be done at once."""
+    assert (await evict_node(FakeApi(), "n1", [pod("a", phase="Failed")], throttle=throttle)).requeue == Requeue.DONE
+
+
+async def test_no_lookup_while_blocked_or_overloaded(throttle, clock):
+    """When a node is blocked, or the API server has asked for a pause, it should not look up the leaving pods."""
+    api = FakeApi({"blocked": pdb_rejection(), "other": OVERLOAD})
+    await evict_node(api, "n2", [pod("b", terminating=True)], throttle=throttle)
+    for _ in range(2):
+        assert (await evict_node(api, "n1", [pod("a"), pod("blocked")], throttle=throttle)).requeue.delay == 30
+        clock.advance(30)
+        await evict_node(api, "n3", [pod("other")], throttle=throttle)
+        assert (await evict_node(api, "n2", [pod("b", terminating=True)], throttle=throttle)).requeue.delay == 30
+        clock.advance(1)
+    assert (lookups(api), api.count("a")) == (0, 1)
+
+
+async def test_deadline_is_noticed_while_a_pod_terminates(server, node):
+    """When a pod outlasts the deadline, it should requeue for the deadline, say that time is up, and then back off."""
+    server.pod("n0", stops_after=None)
+    deadline = Deadline.since(now(), 10, now=now(), clock=asyncio.get_running_loop().time)
+    while not deadline.expired:
+        result = await node.call(deadline=deadline)
+        await asyncio.sleep(result.requeue.delay)
+    assert server.elapsed == pytest.approx(10, abs=0.2)
+    await asyncio.sleep(600)
+    result = await node.call(deadline=deadline)
+    assert (result.requeue.delay, result.message) == (30, "n0: time is up; 1 pod remaining: default/web-0")
+    empty = await node.call([], deadline=deadline)
+    assert (empty.requeue.delay, empty.message) == (30, "")
+
+
+# ---------------------------------------------------------------- no second eviction
+
+
+@pytest.mark.parametrize("answers", [{}, {"a": GONE}], ids=["evicted", "found gone"])
+async def test_pod_from_a_lagging_cache_is_not_evicted_again(throttle, clock, answers):
+    """When a removed pod is given for an hour, it should get one eviction, even if the throttle forgets the node."""
+    api = FakeApi(answers)
+    for _ in range(60):
+        result = await evict_node(api, "n1", [pod("a")], throttle=throttle)
+        throttle.forget("n1")
+        clock.advance(60)
+    assert (api.count("a"), result.results[0].outcome, result.requeue) == (1, Outcome.GONE, Requeue.DONE)
+
+
+async def test_old_eviction_is_repeated_only_after_a_lookup(throttle, clock):
+    """When an evicted pod is given again ten minutes later, it should get no eviction if a lookup finds it gone."""
+    api = FakeApi()
+    await evict_node(api, "n1", [pod("a")], throttle=throttle)
+    clock.advance(600)
+    result = await evict_node(api, "n1", [pod("a")], throttle=throttle)
+    assert (api.count("a"), result.results[0].outcome, result.requeue) == (1, Outcome.GONE, Requeue.DONE)
+
+
+async def test_swallowed_eviction_is_repeated_after_five_minutes(server, node):
+    """When a webhook accepts an eviction and does nothing, it should evict the pod again after five minutes."""
+    server.pod("n0", webhook="swallows")
+    await node.until_done()
+    (first, _), (second, _) = server.asked
+    assert 300 <= second - first <= 331
+
+
+async def test_unused_records_are_dropped(throttle, clock):
+    """When no call has needed a pod's record for five minutes, it should drop the record during another node's call."""
+    api = FakeApi({"a": GONE})
+    for node, pods, seconds in [("n1", [pod("a")], 301), ("n2", [], 0), ("n1", [pod("a")], 0)]:
+        await evict_node(api, node, pods, throttle=throttle)
+        clock.advance(seconds)
+    assert api.count("a") == 2
+
+
+# ---------------------------------------------------------------- replacements
+
+
+@pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_replacement_that_tolerates_the_cordon_stays(server, node, caplog, owner, replicas):
+    """When a workload tolerates the cordon, it should evict each original pod once, and name the replacements."""
+    for _ in range(replicas):
+        server.pod("n0", owner=owner, comes_back=True, tolerations=TOLERATES)
+    server.budget("web", 1)
+    result = await node.every_second(400)
+    assert (len(server.evicted), len(server.on("n0")), result.requeue) == (replicas, replicas, Requeue.DONE)
+    assert "left running" in result.message
+    assert all(name in result.message for name in server.on("n0"))
+    assert sum("left running" in message for message in caplog.messages) == 1
+
+
+async def test_other_replacement_waits_for_30_seconds(server, node):
+    """When pods keep returning to a node that is not cordoned, it should evict one every 30 s, and say why."""
+    server.pod("n0", comes_back=True)
+    result = await node.every_second(70)
+    assert [at for at, _, _ in server.evicted] == pytest.approx([0, 30, 60], abs=0.5)
+    assert result.message == "n0: 1 pod recreated on the node, which may not be cordoned: default/web-3"
+    assert result.requeue.delay == pytest.approx(21, abs=0.5)
+
+
+async def test_only_a_new_pod_of_the_same_controller_is_a_replacement(server, node):
+    """When a pod is older than the eviction, has another controller, or is given as a handmade `PodRef`, it should be
+    evicted although it tolerates the cordon.
+    """
+    first, _older = (server.pod("n0", tolerations=TOLERATES) for _ in range(2))
+    await asyncio.sleep(2)
+    await node.call([server.get(PODS, first)])
+    server.pod("n0", "other", tolerations=TOLERATES)
+    pods = node.pods()
+    new = server.get(PODS, server.pod("n0", tolerations=TOLERATES))["metadata"]
+    await node.call([*pods, PodRef(name=new["name"], namespace="default", uid=new["uid"])])
+    assert len(server.evicted) == 4
