@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-import textwrap
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -16,7 +15,6 @@ PAGES = [
     README,
     *sorted(str(file.relative_to(DOCS).with_suffix("")) for file in DOCS.rglob("*.md") if "_build" not in file.parts),
 ]
-_PLACEHOLDER = re.compile(r"(?P<indent> +)\.\.\.  # the body of one_pass's collect block\n")
 
 
 def page(name: str) -> str:
@@ -51,33 +49,6 @@ def program(name: str, function: str) -> dict[str, Any]:
     """Run the block of a page that defines a function; its names."""
     (text,) = [text for text in blocks(name) if defined(text) == function]
     return _execute(text, f"{name}.md: {function}")
-
-
-def evict_with_pods() -> Any:
-    """Return `evict` from docs/throttle.md, with the changes that examples/evict_promptly.py prescribes."""
-    (text,) = [text for text in blocks("throttle") if defined(text) == "evict"]
-    example = (DOCS / "examples/evict_promptly.py").read_text()
-    imports = re.findall(r"`(from .*?)`", example)
-    (return_type,) = re.findall(r"`(Iterator.*?)`", example)
-    (last_line,) = re.findall(r"`(yield .*?)`", example)
-    text = text.replace("Iterator[Refusal]", return_type).rpartition("yield ")[0] + last_line
-    return _execute("\n".join([*imports, text]), "throttle.md: evict")["evict"]
-
-
-def one_pass_with_timeouts(fragment: str) -> str:
-    """Return the code of `one_pass` from docs/throttle.md, with `fragment` as its loop and an argument `timeouts`."""
-    (text,) = [text for text in blocks("throttle") if defined(text) == "one_pass"]
-    loop = re.search(r"    for node, .*\n(?: {8}.*\n)+? {8}with .*\n(?P<work>(?: {12}.*\n)+)", text)
-    completed = _PLACEHOLDER.sub(lambda gap: textwrap.indent(textwrap.dedent(loop["work"]), gap["indent"]), fragment)
-    text = text.replace(loop[0], textwrap.indent(completed, "    "))
-    return "from eviction import Requeue\nfrom informer import Duration\n" + text.replace(
-        ") -> PassResults", "timeouts: dict[str, str]) -> PassResults"
-    )
-
-
-def is_fragment(text: str) -> bool:
-    """Return whether a block is the loop that `one_pass_with_timeouts` completes, which cannot run on its own."""
-    return _PLACEHOLDER.search(text) is not None
 
 
 def load(title: str) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from eviction import Deadline, Requeue
+from eviction import Deadline, EvictionThrottle, Requeue
 from informer import IncompleteError, InformerFactory, checks
 from informer.resources import NODES
 from informer.testing import FakeApiServer
@@ -106,20 +106,23 @@ async def finalize_node(server, clean_up):
         manager.controller(manager.factory.informer(NODES), Calls()).finalizer(FINALIZER, clean_up)
         await asyncio.sleep(1)
         server.delete(NODES, "n0")
-        await asyncio.sleep(10)
+        await asyncio.sleep(20)
 
 
-async def test_requeue_of_evict_node_does_not_wait_for_termination(server):
-    """When a finalizer returns the requeue of `evict_node`, it should end while the pod is still terminating."""
-    pod = server.pod("n0", stops_after=None)
-    evict_once = program("throttle", "evict_once")["evict_once"]
+@pytest.mark.parametrize("stops_after", [10, None])
+async def test_requeue_of_evict_node_waits_for_termination(server, stops_after):
+    """When a finalizer returns the requeue of `evict_node`, it should keep the object for as long as the pod runs."""
+    server.pod("n0", stops_after=stops_after)
+    names = program("throttle", "evict_once")
+    names["throttle"], evict_once = EvictionThrottle(clock=asyncio.get_running_loop().time), names["evict_once"]
 
     async def clean_up(node, _context):
         async with server.api_client() as api:
             return await evict_once(api, node.name, server.objects(PODS))
 
     await finalize_node(server, clean_up)
-    assert (server.objects(NODES), len(server.evicted), server.on("n0")) == ([], 1, [pod])
+    left = 1 if stops_after is None else 0
+    assert (len(server.objects(NODES)), len(server.on("n0")), len(server.evicted)) == (left, left, 1)
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from eviction import Deadline, EvictionThrottle
 from informer import InformerOptions, Resource, blocking, checks
 from informer.resources import NODES, PODS
 from informer.testing import now
-from tests.docs.pages import evict_with_pods, load
+from tests.docs.pages import load
 from tests.docs.scenes import Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.test_examples import use_virtual_clocks
@@ -133,7 +133,7 @@ class OnePass(Evicting):
         self.names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
         self.started_at = now()
         with official.config.new_client_from_config(str(self.directory / "kubeconfig")) as client:
-            evict = partial(load("throttle: evict")["evict"], official.client.CoreV1Api(client))
+            evict = partial(load("throttle: drain")["evict"], official.client.CoreV1Api(client))
             while nodes := [node for node in self.nodes if self.server.on(node)]:
                 if (delay := (await self.one_pass(nodes, evict)).delay) is None:
                     break
@@ -154,45 +154,51 @@ class TestReadmePass(OnePass):
         return await asyncio.to_thread(self.names["one_pass"], nodes, evict)
 
 
-class TestGuidePass(OnePass):
-    program = "throttle: one_pass"
-
-    async def one_pass(self, nodes, evict):
-        # Virtual time cannot be read in the thread.
-        since = partial(Deadline.since, now=now(), clock=asyncio.get_running_loop().time)
-        self.names["Deadline"] = SimpleNamespace(since=since)
-        drains = dict.fromkeys(nodes, self.started_at)
-        return (await asyncio.to_thread(self.names["one_pass"], drains, evict, self.names["throttle"])).requeue
-
-
-class TestEvictPromptly(OnePass):
-    program = "examples/evict_promptly.py"
+class BlockingLoop(OnePass):
+    """A whole blocking loop, which runs in a thread and sleeps on virtual time."""
 
     async def run(self):
         official = pytest.importorskip("kubernetes")
-        loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
+        use_virtual_clocks(self.names)
+        self.names["EvictionThrottle"] = partial(EvictionThrottle, clock=self.loop.time)
+        self.started_at = now()
+        with official.config.new_client_from_config(str(self.directory / "kubeconfig")) as client:
+            await asyncio.to_thread(self.run_in_thread, official.client.CoreV1Api(client))
+        self.has_returned = True
 
-        async def sleep(seconds):
-            loop.wait_for_threads = False
+    def sleep(self, seconds):
+        async def sleep():
+            self.loop.wait_for_threads = False
             try:
                 await asyncio.sleep(seconds)
             finally:
-                loop.wait_for_threads = True
+                self.loop.wait_for_threads = True
 
-        class Event(threading.Event):
-            def wait(self, timeout):
-                """Wait on virtual time. No PDB wakes the program in these scenes."""
-                asyncio.run_coroutine_threadsafe(sleep(timeout), loop).result()
+        asyncio.run_coroutine_threadsafe(sleep(), self.loop).result()
 
+
+class TestGuideDrain(BlockingLoop):
+    program = "throttle: drain"
+
+    def run_in_thread(self, core):
+        # Virtual time cannot be read in the thread.
+        self.names["datetime"] = SimpleNamespace(now=lambda _zone: self.started_at)
+        self.names["Deadline"] = Deadline
+        self.names["time"] = SimpleNamespace(sleep=self.sleep)
+        assert self.names["drain"](core, [*self.nodes]) == set()
+
+
+class TestEvictPromptly(BlockingLoop):
+    program = "examples/evict_promptly.py"
+
+    def run_in_thread(self, core):
+        woken = threading.Event()
+        woken.wait = self.sleep  # No PDB wakes the program in these scenes.
         factory = partial(blocking.InformerFactory, options=InformerOptions(max_backoff=1))
-        use_virtual_clocks(self.names)
-        self.names["EvictionThrottle"] = partial(EvictionThrottle, clock=loop.time)
-        self.names["threading"] = SimpleNamespace(Event=Event)
+        self.names["threading"] = SimpleNamespace(Event=lambda: woken)
         self.names["blocking"] = SimpleNamespace(InformerFactory=factory)
-        with official.config.new_client_from_config(str(self.directory / "kubeconfig")) as client:
-            core = official.client.CoreV1Api(client)
-            await asyncio.to_thread(self.names["evict_promptly"], core, [*self.nodes], partial(evict_with_pods(), core))
-        self.has_returned = True
+        self.names["evict_promptly"](core, [*self.nodes], partial(load("throttle: drain")["evict"], core))
 
 
 # ---------------------------------------------------------------------- eviction.md

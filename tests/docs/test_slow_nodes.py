@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import EvictionThrottle
 from informer import InformerOptions
 from informer.controller import Manager
 from informer.resources import NODES, PODS
@@ -98,7 +96,7 @@ async def test_overload_stops_the_later_nodes(run, server):
 
 @every_async_pass
 async def test_returning_pod_shows_in_the_log(run, server, caplog):
-    """When a pod keeps returning to its cordoned node while another node is blocked, it should log each eviction."""
+    """When a pod returns to its cordoned node while another node is blocked, it should log one eviction and the return."""
     caplog.set_level(logging.INFO)
     server.pod("n0", comes_back=True, tolerations=TOLERATES)
     server.pod("n1", "db")
@@ -107,7 +105,7 @@ async def test_returning_pod_shows_in_the_log(run, server, caplog):
         await asyncio.sleep(35)
     logged = [message for message in caplog.messages if ": evicted " in message]
     assert logged == [f"n0: evicted default/{pod}" for _, _, pod in server.evicted]
-    assert len(logged) > 1
+    assert (len(logged), caplog.text.count("left running")) == (1, 1)
 
 
 async def test_drainer_does_not_wait_for_the_slowest_node(server):
@@ -127,14 +125,8 @@ def readme_pass(evict):
     return load("README: one_pass")["one_pass"](NAMES, evict)
 
 
-def guide_pass(evict):
-    drains = dict.fromkeys(NAMES, datetime.now(UTC))
-    return load("throttle: one_pass")["one_pass"](drains, evict, EvictionThrottle()).requeue
-
-
-@pytest.mark.parametrize("one_pass", [readme_pass, guide_pass])
 @pytest.mark.parametrize("fault", [HANG, faults.NoAnswer(End.RESET)], ids=["hang", "reset"])
-async def test_blocking_pass_goes_on_without_a_response(one_pass, fault, server):
+async def test_blocking_pass_goes_on_without_a_response(fault, server):
     """When the first eviction times out or is reset, it should evict the other pods of all nodes, and retry soon."""
     client = pytest.importorskip("kubernetes.client")
     first, *others = [server.pod(node, containers=[{"name": "main"}]) for node in ("n0", "n0", "n0", "n1")]
@@ -148,7 +140,7 @@ async def test_blocking_pass_goes_on_without_a_response(one_pass, fault, server)
             return super().create_namespaced_pod_eviction(name, *arguments, _request_timeout=timeout)
 
     with client.ApiClient(client.Configuration(host=server.url)) as api:
-        requeue = await asyncio.to_thread(one_pass, partial(load("throttle: evict")["evict"], ImpatientApi(api)))
+        requeue = await asyncio.to_thread(readme_pass, partial(load("throttle: drain")["evict"], ImpatientApi(api)))
     assert [pod for _, _, pod in server.evicted] == others
     assert requeue.delay <= 30
 

@@ -6,6 +6,7 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
+from attrs import evolve
 
 from eviction import BudgetIndex, EvictionThrottle, PassResults, Refusal, RefusalKind
 from informer.resources import PODS
@@ -13,7 +14,7 @@ from informer.testing import FakeApiServer
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.blocking.support import eventually
 from tests.clients import needs_official, official_client
-from tests.docs.pages import evict_with_pods, load
+from tests.docs.pages import load
 from tests.docs.test_programs import pod
 
 BLOCKED = Refusal(RefusalKind.BUDGET, "no disruption is allowed")
@@ -73,12 +74,14 @@ class OwnClient:
         eventually(lambda: self.updates)
         if self.updates == 2:
             self.server.delete(BUDGETS, "web", namespace="shop")
-        responses = [*evict_with_pods()(self.core, node)]  # both are rejected, however early the PDB opens
-        for rejected, refusal in responses:
+        responses = [
+            *load("throttle: drain")["evict"](self.core, node)
+        ]  # both are rejected, however early the PDB opens
+        for refusal in responses:
             self.rejections += 1
             if self.rejections == self.opens_during:
                 self.open_budget()
-            yield rejected, refusal
+            yield refusal
 
     def wait(self, timeout):
         assert self.now < 600, "the program does not finish"
@@ -121,7 +124,7 @@ def test_own_client_resumes_when_an_overlapping_pdb_is_deleted():
                 self.server.create(BUDGETS, budget("other", {"app": "web"}, namespace="shop", allowed=2))
                 eventually(lambda: self.updates == 2)
             self.attempts.append(self.now)
-            return evict_with_pods()(self.core, node)
+            return load("throttle: drain")["evict"](self.core, node)
 
         def open_budget(self):
             self.server.delete(BUDGETS, "web", namespace="shop")
@@ -138,17 +141,17 @@ def test_own_client_resumes_after_a_refusal_that_names_no_pdb():
 
     class Nameless(OwnClient):
         def evict(self, node):
-            return [(rejected, BLOCKED) for rejected, _ in super().evict(node)]
+            return [evolve(BLOCKED, pod=refusal.pod) for refusal in super().evict(node)]
 
     assert Nameless(opens_at=3).run() == [0, 3]
 
 
 @needs_official
 def test_evict_promptly_logs_each_rejected_pod_once(caplog):
-    """When `evict` is changed for `evict_promptly`, each rejection should still give one line that names the pod once."""
+    """When a PDB blocks two pods, `evict_promptly` should log one line that names each pod once."""
     OwnClient(opens_at=3).run()
-    lines = [record.message for record in caplog.records if record.name == "drains"]
-    assert [re.findall(r"shop/\w+", line) for line in lines] == [["shop/a"], ["shop/b"]]
+    lines = [record.message for record in caplog.records if record.name == "eviction.drain"]
+    assert [re.findall(r"shop/\w+", line) for line in lines] == [["shop/a", "shop/b"]]
 
 
 @needs_official
@@ -162,4 +165,4 @@ def test_evict_promptly_logs_the_type_of_an_error(caplog):
             return super().evict(node)
 
     assert TimingOut(opens_at=33).run() == [30, 33]
-    assert "node-1: TimeoutError: " in caplog.messages
+    assert "node-1: TimeoutError (" in caplog.text

@@ -413,8 +413,8 @@ async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureF
             assert [at for at, pod in server.asked if pod.startswith("blocked")] == pytest.approx(
                 [0, 30, 60, 90], abs=1
             )
-            assert [writes(f"n{number}") for number in range(4)] == [[0, 0, 2], [0, 0], [0, 0, 11], []]
-            assert sum("disruption budget blocked" in message for message in caplog.messages) == 4
+            assert [writes(f"n{number}") for number in range(4)] == [[0, 0, 1], [0, 0], [0, 0, 11], []]
+            assert sum("disruption budget blocked" in message for message in caplog.messages) == 1
 
             server.delete(program.MAINTENANCES, "blocked")
             await asyncio.sleep(10)

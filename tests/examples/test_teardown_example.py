@@ -84,7 +84,7 @@ async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptur
             await asyncio.sleep(70)
         attempts = [request.name for request in server.requests if request.subresource == "eviction"]
     assert (attempts, evictions.evicted) == (["blocked"] * 3, [])
-    assert sum("strict" in message for message in caplog.messages) == 3
+    assert sum("strict" in message for message in caplog.messages) == 1
     assert "late: timed out with 1 pods" in caplog.messages
 
 

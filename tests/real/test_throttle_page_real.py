@@ -2,15 +2,14 @@
 
 import asyncio
 import threading
-from datetime import UTC, datetime
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from eviction import EvictionThrottle
+from eviction import EvictionThrottle, Requeue, evict_node
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
-from tests.docs.pages import README, evict_with_pods, load, program
+from tests.docs.pages import README, load, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import Pool, record
 
@@ -69,7 +68,9 @@ async def test_own_client_evicts_four_replicas_without_waiting_for_the_throttle(
     names["threading"] = SimpleNamespace(Event=Event)
     with kubernetes.config.new_client_from_config(str(account)) as client:
         api = kubernetes.client.CoreV1Api(client)
-        await asyncio.to_thread(names["evict_promptly"], api, nodes, partial(evict_with_pods(), api))
+        await asyncio.to_thread(
+            names["evict_promptly"], api, nodes, partial(program("throttle", "drain")["evict"], api)
+        )
 
     async def are_empty() -> bool:
         return not await pool.pods(*nodes)
@@ -77,8 +78,7 @@ async def test_own_client_evicts_four_replicas_without_waiting_for_the_throttle(
     await wait_until(are_empty)
 
 
-@pytest.mark.parametrize("page", [README, "throttle"])
-async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: Cluster, page: str) -> None:
+async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: Cluster) -> None:
     """When the documentation's synchronous drain example meets pods that are already deleted or blocked by a PDB, it
     should still evict the rest, and requeue the node to try again.
     """
@@ -101,18 +101,13 @@ async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: C
 
     def evict(name):
         with kubernetes.config.new_client_from_config(str(core.kubeconfig)) as client:
-            for refusal in program("throttle", "evict")["evict"](LosesPods(client), name):
+            for refusal in program("throttle", "drain")["evict"](LosesPods(client), name):
                 kinds.append(refusal.kind)
                 yield refusal
 
-    names = program(page, "one_pass")
+    names = program(README, "one_pass")
     names["throttle"] = throttle = EvictionThrottle(clock=lambda: 0.0)
-    if page == README:
-        requeue = await asyncio.to_thread(names["one_pass"], [node], evict)
-    else:
-        results = await asyncio.to_thread(names["one_pass"], {node: datetime.now(UTC)}, evict, throttle)
-        assert not results.errors
-        requeue = results.requeue
+    requeue = await asyncio.to_thread(names["one_pass"], [node], evict)
     assert kinds == ["gone", "budget", "gone"]
     assert 0 < requeue.delay <= 30
     assert throttle.peek(node).refusal.budget == "blocked"
@@ -125,7 +120,7 @@ async def test_synchronous_drain_example_skips_deleted_pods_and_requeues(core: C
 
 @pytest.mark.parametrize("kind", ["budget", "several-budgets"])
 async def test_log_names_the_blocked_pod_once(core, kind, caplog):
-    """When a pod is under a closed PDB or under two, `one_pass` should log one line that names it and its namespace."""
+    """When a pod is under a closed PDB or under two, `attempt` should log one line that names it and its namespace."""
     kubernetes = pytest.importorskip("kubernetes")
     pool = Pool(core, await core.namespace())
     (node,) = await pool.nodes(1)
@@ -134,10 +129,70 @@ async def test_log_names_the_blocked_pod_once(core, kind, caplog):
     if kind == "several-budgets":
         second = {"metadata": {"name": "all", "namespace": pool.namespace}, "spec": {"selector": {}, "minAvailable": 0}}
         await core.create(POD_DISRUPTION_BUDGETS, second)
-    one_pass, throttle = program("throttle", "one_pass")["one_pass"], EvictionThrottle(clock=lambda: 0.0)
+    throttle = EvictionThrottle(clock=lambda: 0.0)
     with kubernetes.config.new_client_from_config(str(core.kubeconfig)) as client:
-        evict = partial(program("throttle", "evict")["evict"], kubernetes.client.CoreV1Api(client))
-        await asyncio.to_thread(one_pass, {node: datetime.now(UTC)}, evict, throttle)
+        evict = partial(program("throttle", "drain")["evict"], kubernetes.client.CoreV1Api(client))
+        await asyncio.to_thread(throttle.attempt, node, evict)
     (key,) = await pool.pods(node)
     assert throttle.peek(node).refusal.kind == kind
-    assert [record.message.count(key) for record in caplog.records if record.name == "drains"] == [1]
+    assert [record.message.count(key) for record in caplog.records if record.name == "eviction.drain"] == [1]
+
+
+async def test_guide_drains_with_an_optional_timeout(core: Cluster) -> None:
+    """When the guide's `drain` has only the documented permissions, it should return a node that a PDB blocks once its
+    timeout is over, and empty that node without a timeout after the PDB has been relaxed.
+    """
+    kubernetes = pytest.importorskip("kubernetes")
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1)
+    await pool.budget("web", 0)
+    verbs = {"nodes": "patch", "pods": "list", "pods/eviction": "create"}
+    account = await core.account(*({"apiGroups": [""], "resources": [name], "verbs": [verbs[name]]} for name in verbs))
+    with kubernetes.config.new_client_from_config(str(account)) as client:
+        drain = partial(program("throttle", "drain")["drain"], kubernetes.client.CoreV1Api(client), [node])
+        assert await asyncio.to_thread(drain, 1) == {node}
+        await pool.allow("web", 1)
+        assert await asyncio.to_thread(drain) == set()
+    assert not await pool.pods(node)
+
+
+async def pods_of(pool: Pool) -> list[dict]:
+    return (await pool.cluster.request("GET", PODS.path(pool.namespace)))["items"]
+
+
+async def test_evict_once_is_done_only_when_the_pod_is_gone(core: Cluster) -> None:
+    """When `evict_once` is given the same list until it is done, and may list pods but not get them, it should send one
+    eviction, and be done only after the pod has stopped.
+    """
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1, stops_after=2)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    verbs = {"pods": "list", "pods/eviction": "create"}
+    account = await core.account(*({"apiGroups": [""], "resources": [name], "verbs": [verbs[name]]} for name in verbs))
+    api = await core.api_client(kubeconfig=account)
+    sent, pods, evict_once = record(api), await pods_of(pool), program("throttle", "evict_once")["evict_once"]
+    async with asyncio.timeout(GIVE_UP_SECONDS):
+        delay = 0
+        while delay is not None:
+            await asyncio.sleep(delay)
+            delay = (await evict_once(api, node, pods)).delay
+    assert not await pool.pods(node)
+    assert [one.status for one in sent if one.is_eviction] == [201]
+
+
+async def test_replacements_that_tolerate_the_cordon_stay(core: Cluster) -> None:
+    """When a ReplicaSet tolerates the cordon, `evict_node` should stop evicting its pods, and name the replacements."""
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 2, tolerations=[{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}])
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    api, throttle, originals = await core.api_client(), EvictionThrottle(), await pool.pods(node)
+
+    async def has_settled() -> bool:
+        result = await evict_node(api, node, await pods_of(pool), throttle=throttle)
+        return result.requeue == Requeue.DONE and "2 pods recreated on the node and left running" in result.message
+
+    await wait_until(has_settled)
+    assert not originals.keys() & await pool.pods(node)
