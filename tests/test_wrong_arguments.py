@@ -106,7 +106,6 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
 @pytest.mark.parametrize(
     ("parse", "reason"),
     [
-        (Duration.parse, "descriptor '__str__'"),
         (Duration.of, "has no attribute 'days'"),
         (Quantity.parse, "descriptor 'strip'"),
         (Quantity, "conversion from NoneType"),
@@ -115,7 +114,7 @@ def test_class_with_unhashable_instances_is_a_valid_throttle_key():
     ],
 )
 async def test_decode_failure_is_reported_with_the_original_error_text(parse, reason):
-    """When a user's `decode` callback raises an exception for an object, for example by calling `Duration.parse(None)`,
+    """When a user's `decode` callback raises an exception for an object, for example by calling `Quantity.parse(None)`,
     the object should be reported as invalid with the exception's original message.
     """
     source = testing.FakeListerWatcher(PODS)

@@ -122,7 +122,9 @@ async def test_evict_node_returns_at_its_deadline(server, api):
     """When a cancelled task evicts a node's pods and its deadline passes, it should get the results."""
     stop_responding(server)
     clock = asyncio.get_running_loop().time
-    evicting = evict_node(api, "node", [POD], throttle=EvictionThrottle(), deadline=Deadline(5, clock(), clock))
+    evicting = evict_node(
+        api, "node", [PodRef.of(POD)], throttle=EvictionThrottle(), deadline=Deadline(5, clock(), clock)
+    )
     (result,) = (await after_cancellation(evicting)).results
     assert result.refusal.kind is RefusalKind.TRANSIENT
 

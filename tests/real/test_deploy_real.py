@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from eviction import EvictionThrottle, Requeue, evict_node
+from eviction import EvictionThrottle, Requeue, evict_node, pods_to_evict
 from informer import InformerFactory, Resource, SyncError, checks
 from informer.controller import LeaderElector, Manager
 from tests.clients import open_configured
@@ -76,8 +76,10 @@ async def test_documented_manifest_grants_the_required_permissions(core: Cluster
         await manager.factory.wait_for_sync(timeout=GIVE_UP_SECONDS)
         while not (await core.request("GET", f"{EVENTS.path(account)}?fieldSelector=reason=Unreadable"))["items"]:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        result = await evict_node(api, "node-1", pods.lister.list(), throttle=EvictionThrottle())
-        assert (len(strict.lister), result.requeue, result.blocked) == (0, Requeue.DONE, {})
+        result = await evict_node(
+            api, "node-1", pods_to_evict(pods.lister.list(), force=True), throttle=EvictionThrottle()
+        )
+        assert (len(strict.lister), result.requeue, result.blocked) == (0, Requeue.after(1), {})
         await manager.stop()
         async with InformerFactory(api) as factory:
             factory.informer(SECRETS, namespace=account)

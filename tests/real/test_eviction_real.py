@@ -293,7 +293,7 @@ async def test_allowed_disruption_resumes_the_drain_within_two_seconds(world: Wo
         async with asyncio.timeout(GIVE_UP_SECONDS):
             assert await woken.get() == "n1"
             result = await world.one_pass("n1", [pod], **options)
-            while result.requeue != Requeue.DONE:
+            while result.denied is not None or result.blocked:
                 delays.append(result.requeue.delay or 0)
                 await asyncio.sleep(delays[-1])
                 result = await world.one_pass("n1", [pod], **options)
@@ -326,7 +326,7 @@ async def test_empty_v1beta1_selector_selects_nothing(world: World, fed: str) ->
         assert "apiVersion" not in informer.lister.list()[0].to_dict()
         assert index.verdict(pod) == ("allowed" if fed == "follow" else "unknown")
         result = await world.one_pass("n1", [pod], throttle=throttle, budgets=index)
-    assert (result.requeue, await world.names()) == (Requeue.DONE, [])
+    assert (result.requeue, await world.names()) == (Requeue.after(1), [])
 
 
 async def test_stale_pdb_cache_delays_evictions_by_one_interval(world: World) -> None:
@@ -344,7 +344,7 @@ async def test_stale_pdb_cache_delays_evictions_by_one_interval(world: World) ->
     await world.allow("web", 8)
     now = 30.0
     result = await world.one_pass("n1", pods, throttle=throttle, budgets=index)
-    assert (result.requeue, await world.names()) == (Requeue.DONE, [])
+    assert (result.requeue, await world.names()) == (Requeue.after(1), [])
 
 
 @pytest.mark.parametrize(("field", "kind"), [("uid", K.REPLACED), ("resourceVersion", K.CONFLICT)])

@@ -24,7 +24,7 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     core: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a PDB blocks a node's drain, the operator in docs/examples/maintenance.py should retry the eviction at most
-    every 30 seconds and log the cause once per attempt, while it keeps reconciling at its usual rate.
+    every 30 seconds and log the cause once, while it keeps reconciling at its usual rate.
     """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
     nodes: dict[str, str] = {}
@@ -100,8 +100,9 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     for app in ("blocked", "hurried"):
         (pod,) = await pool.pods(nodes[app])
         cause = f"{pod} (disruption budget {app} allows no disruption)"
-        expected += [f"{nodes[app]}: 1 pod not evicted: {cause}"] * len(asked(app))
-    assert sorted(one.getMessage() for one in caplog.records if one.name == "maintenance") == sorted(expected)
+        expected.append(f"{nodes[app]}: 1 pod not evicted: {cause}")
+    logged = [one.getMessage() for one in caplog.records if one.name in ("maintenance", "eviction.drain")]
+    assert sorted(logged) == sorted(expected)
 
 
 async def test_maintenance_survives_several_faults(

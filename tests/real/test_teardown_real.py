@@ -17,6 +17,8 @@ from tests.real.test_informer_real import filled_in, node_pool
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
+LOGGERS = ("teardown", "eviction.drain")
+
 
 async def test_invalid_known_bad_and_blocked_pools_do_not_hold_up_the_others(
     core: Cluster, caplog: pytest.LogCaptureFixture
@@ -48,7 +50,7 @@ async def test_invalid_known_bad_and_blocked_pools_do_not_hold_up_the_others(
         return not await pool.pods(nodes[name])
 
     async def is_logged(text: str) -> bool:
-        return any(text in record.getMessage() for record in caplog.records if record.name == "teardown")
+        return any(text in record.getMessage() for record in caplog.records if record.name in LOGGERS)
 
     async def cordoned() -> list[str]:
         return [name for name in names if (await core.get(NODES, nodes[name]))["spec"].get("unschedulable")]
@@ -98,7 +100,7 @@ async def test_hanging_webhook_does_not_hold_up_the_free_nodes(core: Cluster, ca
         """Return the first message about each node, in the order of the log."""
         found: dict[str, str] = {}
         for record in caplog.records:
-            if record.name == "teardown":
+            if record.name in LOGGERS:
                 node, _, message = record.getMessage().partition(": ")
                 found.setdefault(node, message)
         return found
