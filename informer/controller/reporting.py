@@ -54,8 +54,14 @@ class Reporter:
         result = _result_name(outcome)
         self.metrics.finished(result, seconds)
         if _log.isEnabledFor(logging.DEBUG):
-            fields = {"controller": self.name, "key": item.key, "seconds": seconds, "result": result}
-            _log.debug("controller %s: reconciled %s in %.3f s: %s", self.name, item.key, seconds, result, extra=fields)
+            _log.debug(
+                "controller %s: reconciled %s in %.3f s: %s",
+                self.name,
+                item.key,
+                seconds,
+                result,
+                extra={"controller": self.name, "key": item.key, "seconds": seconds, "result": result},
+            )
         if isinstance(outcome, Exception):
             self._log_failure(item, outcome, writes, delay, deleted=deleted)
         elif item.failures:
