@@ -105,6 +105,17 @@ async def test_drainers_and_one_eviction_metrics_add_up(server: Simulation, api:
     assert counts() == (0, 0)
 
 
+async def test_drainer_without_metrics_keeps_its_own_throttle(server: Simulation, api: Any) -> None:
+    """When the registry already has an `EvictionMetrics`, a `Drainer` that was not given it should not use its throttle."""
+    registry = CollectorRegistry()
+    metrics = metrics_of(registry)
+    server.budget("web", 0)
+    server.pod(*server.nodes(1))
+    async with factory_of(api, registry) as factory:
+        await Drainer(factory, wake=lambda _: None).step("n0")
+        assert (registry.get_sample_value("eviction_blocked_keys"), [*metrics.throttle.snapshot()]) == (1, [])
+
+
 async def test_default_export_does_not_warn_of_multiprocess_mode(
     api: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
