@@ -85,11 +85,12 @@ async def test_retry_after_a_lost_response_creates_no_duplicate(core: Cluster, p
 
 async def test_conditions_of_an_uncached_object_are_merged_by_type(core: Cluster, place: Place):
     """When `context.patch_object` sets the status conditions Ready and then Scaled on an object that no informer
-    caches, the object should end up with both conditions.
+    caches, the object should end up with both conditions, and the generation that the reconcile has read.
     """
     widgets = await core.widgets()
     await place.create(widgets, "w", spec={})
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.get(widgets, "w")
         for name in ("Ready", "Scaled"):
             result = await context.patch_object(widgets, "w", {}, Condition(name, True, "Fine"), subresource="status")
     found = [(one["type"], one["observedGeneration"]) for one in result["status"]["conditions"]]

@@ -148,17 +148,35 @@ class GeneratedEdits:
         call = asyncio.create_task(
             context.edit(self.resource, self.name, change, model=self.model, subresource=subresource)
         )
-        if scene == "lost":
+        if scene == "lost" and not self.is_ambiguous(part, seed):
             fake.faults.add(match("patch"), losing_response(fake, self.resource, self.name, self.random.choice(LOST)))
-        error = {"lost": ApiError, "cancelled": asyncio.CancelledError}.get(scene)
-        with pytest.raises(error) if error else nullcontext():
-            await call
+        await asyncio.wait([call])
         await context._reconcile.calls.finish()
 
-        mutate(self.expected[part], seed, dict)
+        is_refused = self.is_ambiguous(part, seed)
+        if scene == "cancelled":
+            assert call.cancelled()
+        elif is_refused:
+            with pytest.raises(ValueError, match="must keep undeclared"):
+                call.result()
+        else:
+            with pytest.raises(ApiError) if scene == "lost" else nullcontext():
+                call.result()
+        if not is_refused:
+            mutate(self.expected[part], seed, dict)
         stored = await self.send("GET", self.path)
         assert {part: stored[part] for part in self.expected} == self.expected, scene
-        assert len(calls) == conflicts + 1
+        assert len(calls) == conflicts - self.conflicts + 1
+        assert is_refused or not self.conflicts
+
+    def is_ambiguous(self, part: str, seed: float) -> bool:
+        """Return whether a change adds a port that may be a renamed copy of a removed one with an undeclared field."""
+        changed = deepcopy(self.expected[part])
+        old = [*changed["ports"]]
+        mutate(changed, seed, dict)
+        kept = {*map(id, old)} & {*map(id, changed["ports"])}
+        removes = any("undeclared" in port and id(port) not in kept for port in old)
+        return self.model is not None and removes and len(changed["ports"]) > len(kept)
 
     async def request_after_other_client(self, api: Any, method: str, path: str, **options: Any) -> bytes:
         if method == "PATCH" and self.conflicts:
