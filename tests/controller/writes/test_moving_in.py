@@ -332,7 +332,7 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
         await proceed()
 
     async def reconcile(_, context):
-        await context.patch({"spec": {"size": 1}, "status": {"dropped": True}})
+        await context.patch({"spec": {"size": 1}, "metadata": {"dropped": True}})
 
     def setup(manager, _):
         sites = manager.factory.informer(WEBSITES, namespace="shop", metadata_only=metadata_only)

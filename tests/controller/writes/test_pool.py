@@ -140,7 +140,8 @@ async def test_backoff_ends_after_a_crash_loop(server):
 @pytest.mark.parametrize("cache", ["cached", "not selected", "none", "lagging", "others are deleted"])
 async def test_creating_another_object_on_every_reconcile_is_slowed_down(server, caplog, cache):
     """When a buggy reconcile function creates one more ConfigMap with generateName on every call, the controller should
-    slow the reconciles down and warn once, whether or not the ConfigMaps are cached.
+    slow the reconciles down and warn once, whether or not the ConfigMaps are cached. While their cache lacks the first
+    one, it should create no other.
     """
     server.create(WEBSITES, website())
     setup = {"not selected": owning(label_selector="a=b"), "none": lambda *_: None}.get(cache, owning())
@@ -157,8 +158,8 @@ async def test_creating_another_object_on_every_reconcile_is_slowed_down(server,
 
     async with operating(server, reconcile, setup):
         await asyncio.sleep(300)
-    assert creates(server) <= 15
-    assert sum("each reconcile creates another" in text for text in warnings(caplog)) == 1
+    assert 1 <= creates(server) <= (1 if cache == "lagging" else 15)
+    assert sum("each reconcile creates another" in text for text in warnings(caplog)) == (cache != "lagging")
 
 
 async def _without_events(exchange, proceed):
