@@ -33,6 +33,7 @@ _ADDRESS = re.compile(r"(?!-)[!-$&-.0-~]+")
 # kubectl parses a JSON patch as YAML, and its YAML parser rejects escaped surrogates, such as those of an emoji.
 _SURROGATE = re.compile(r"\\u[dD][89a-fA-F]")
 _STATUS = "--subresource=status"
+_STATUS_WAITS = "no fix command for the status yet: fix the other fields, and then scan again"
 _FIELDS_NAMED = 3
 
 
@@ -110,7 +111,9 @@ def gap(entry: _InvalidObject) -> str:
         return f"no fix command for {pathless} of {len(entry.problems)} problems: the decoder does not tell the field"
     if declined:
         return _why_declined(declined[0])
-    return "" if commands(entry) else "no fix command: no patch can carry these names and guard the present values"
+    if not commands(entry):
+        return "no fix command: no patch can carry these names and guard the present values"
+    return _STATUS_WAITS if _status_must_wait(entry) else ""
 
 
 def pointer(path: Iterable[str | int]) -> str:
@@ -174,7 +177,9 @@ def _patch_commands(entry: _InvalidObject, *, short: bool) -> Sequence[str | Non
     names = {problem.path: name for problem, name in zip(problems, variables(entry), strict=True)}
     main, status = _split_status(problems)
     found = [_patch_command(entry, main, names, short=short)] if main else []
-    if status:
+    if _status_must_wait(entry):
+        found.append(None)
+    elif status:
         command = _patch_command(entry, status, names, _STATUS, short=short)
         if command and not built_in_kind(entry.resource):
             # An object does not show whether its CRD has a status subresource, so fall back to the object itself. If
@@ -182,6 +187,14 @@ def _patch_commands(entry: _InvalidObject, *, short: bool) -> Sequence[str | Non
             command += f" || {_patch_command(entry, status, names, short=short)} | grep -v 'no change'"
         found.append(command)
     return found
+
+
+def _status_must_wait(entry: _InvalidObject) -> bool:
+    """Return whether the patch of the status would test a resourceVersion that the other patch has changed by then."""
+    main, status = _split_status(_fixable(entry.problems))
+    if not main or _can_merge(status):
+        return False
+    return any(not _can_test(problem.value) and _needs_version_test(problem, entry.resource) for problem in status)
 
 
 def _patch_command(
@@ -266,7 +279,7 @@ def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapp
         where = pointer(problem.path)
         if _SURROGATE.search(_json(where)):
             return None
-        if problem.value and _can_test(problem.value):
+        if _can_test(problem.value):
             tests[where] = problem.value
         elif _needs_version_test(problem, entry.resource):
             if not entry.resource_version:

@@ -149,7 +149,8 @@ class QuarantinedObject:
 
         Returns:
             One command for the fields outside `.status` and one for the fields inside it, as needed. Problems that
-            have no path or that set `no_command` are not covered, so the result can be empty.
+            have no path or that set `no_command` are not covered, so the result can be empty. If the command
+            for the status must test the `resourceVersion`, it is left out until the other fields are fixed.
         """
         return fix_commands.commands(self)
 

@@ -98,6 +98,18 @@ def test_one_command_for_the_spec_and_one_for_the_status():
     assert len(entry(status).fix_commands()) == 1
 
 
+def test_status_command_that_tests_the_version_waits_for_the_spec():
+    """When the command for the spec would change the resourceVersion that the command for the status tests, only the
+    first should be offered, with a note. A person should get `kubectl edit`.
+    """
+    status = Problem(("status", "lastSeen"), '{"seconds":1}', "no string", "time")
+    both = entry(status, DRAIN)
+    assert [payload(command) for command in both.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE2"}}]
+    assert "scan again" in fix_commands.gap(both)
+    assert [command.split()[1] for command in fix_commands.advice(both).commands] == ["edit", "edit"]
+    assert payload(entry(status).fix_commands()[0])[0] == VERSION
+
+
 def guarded(path: str, value: object, new: object, op: str = "replace") -> list[dict[str, object]]:
     return [{"op": "test", "path": path, "value": value}, {"op": op, "path": path, "value": new}]
 

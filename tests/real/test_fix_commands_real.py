@@ -194,7 +194,7 @@ async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge
             break
         for entry in found:
             assert {problem.path for problem in entry.problems} <= cases[int(entry.name)][1].keys(), entry.summary
-            assert fix_commands.gap(entry) == "", entry.summary
+            assert fix_commands.gap(entry) in {"", fix_commands._STATUS_WAITS}, entry.summary
         commands = [command for entry in found for command in pasted(entry, cases[int(entry.name)][0])]
         await core.shell("\n".join(f"( {command} ) || exit" for command in commands))
     for number, (good, faults) in enumerate(cases):
