@@ -207,7 +207,7 @@ async def test_secret_values_stay_secret(server: FakeApiServer, cli: Cli) -> Non
     """
     secrets = Resource("", "v1", "secrets", kind="Secret")
     server.add_resource(secrets)
-    server.create(secrets, {"metadata": {"name": "s"}, "data": {"timeout": "hunter2"}})
+    server.create(secrets, {"metadata": {"name": "s"}, "data": {"timeout": "hunter22"}})
     for output in ("table", "json", "yaml"):
         found = await cli("scan", "secrets", "--check", "duration:data.timeout", "-o", output)
         assert found.code == 1

@@ -18,7 +18,7 @@ from informer import (
     InformerError,
     InformerFactory,
     KubeObject,
-    NotFoundError,
+    NotFollowedError,
     NotSyncedError,
     Removed,
     SharedInformer,
@@ -390,11 +390,7 @@ async def test_informer_added_later_starts_at_once(two_kinds: FakeApiServer) -> 
 
 
 @pytest.mark.upstream("controller-runtime: cache_test.go: namespaces", verdict="same")
-@pytest.mark.upstream(
-    "controller-runtime: cache_test.go: unknown namespace error",
-    verdict="different",
-    reason="an informer of one namespace answers for another one as client-go's does: there is nothing",
-)
+@pytest.mark.upstream("controller-runtime: cache_test.go: unknown namespace error", verdict="same")
 async def test_informer_caches_only_its_namespaces(server: FakeApiServer) -> None:
     """When an informer is restricted to one namespace, it should cache only that namespace's objects. An unrestricted
     informer should cache all objects, and its lister should be able to filter them by namespace.
@@ -407,8 +403,9 @@ async def test_informer_caches_only_its_namespaces(server: FakeApiServer) -> Non
         assert sorted(obj.key for obj in everywhere.lister.list()) == ["blue/a", "red/a"]
         assert [obj.key for obj in everywhere.lister.list(namespace="blue")] == ["blue/a"]
         assert [obj.key for obj in red.lister.list()] == ["red/a"]
-        assert red.lister.list(namespace="blue") == []
-        with pytest.raises(NotFoundError):
+        with pytest.raises(NotFollowedError):
+            red.lister.list(namespace="blue")
+        with pytest.raises(NotFollowedError):
             red.lister.get("a", namespace="blue")
         assert sorted(request.path for request in server.lists(PODS)) == [
             "/api/v1/namespaces/red/pods",

@@ -16,6 +16,7 @@ from informer import (
     Item,
     KubeObject,
     Lister,
+    NotFollowedError,
     NotFoundError,
     Resource,
     SharedInformer,
@@ -140,7 +141,8 @@ def test_selector_filters_a_large_cache() -> None:
 @pytest.mark.parametrize("resource", [PODS, NODES], ids=str)
 async def test_reading_a_missing_object_raises(resource: Resource) -> None:
     """When a namespaced or cluster-scoped object is not cached, `Lister.get` should raise NotFoundError, whereas
-    `Lister.list` of an empty namespace should return an empty list.
+    `Lister.list` of an empty namespace should return an empty list. Unlike in client-go, a cluster-scoped kind has no
+    such namespace.
     """
     source = FakeListerWatcher(resource)
     source.create("a", namespace="red")
@@ -151,8 +153,12 @@ async def test_reading_a_missing_object_raises(resource: Resource) -> None:
         lister = informer.lister
         assert lister.get("a", namespace=where).namespace == where
         assert [obj.namespace for obj in lister.list(namespace=where)] == [where]
-        assert lister.list(namespace="green") == []
-        for name, namespace in (("b", where), ("a", "green")):
+        if resource.namespaced:
+            assert lister.list(namespace="green") == []
+        else:
+            with pytest.raises(NotFollowedError, match="cluster-scoped"):
+                lister.list(namespace="green")
+        for name, namespace in (("b", where), ("a" if resource.namespaced else "b", "green")):
             with pytest.raises(NotFoundError, match=f"no {resource}"):
                 lister.get(name, namespace=namespace)
         assert issubclass(NotFoundError, KeyError)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from eviction import drain
+from eviction import DrainError, drain
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer
 from informer.testing.eviction import FakeEvictions
@@ -39,13 +39,14 @@ async def test_pod_with_a_finalizer_delays_the_drain(server: FakeApiServer) -> N
 
 
 async def test_pod_on_an_unreachable_node_is_unconfirmed(server: FakeApiServer) -> None:
-    """When an evicted pod stays Terminating on an unreachable node (Ready=Unknown), `drain` should return and list the
+    """When an evicted pod stays Terminating on an unreachable node (Ready=Unknown), `drain` should fail and list the
     pod in `unconfirmed`, because no kubelet can confirm that it stopped.
     """
     server.patch(NODES, "node-1", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
     async with server.api_client() as api:
-        result = await drain(api, "node-1", force=True, timeout=600)
-    assert result.nodes["node-1"].unconfirmed == ("default/db",)
+        with pytest.raises(DrainError) as raised:
+            await drain(api, "node-1", force=True, timeout=600)
+    assert raised.value.result.nodes["node-1"].unconfirmed == ("default/db",)
 
 
 @pytest.mark.long

@@ -86,7 +86,7 @@ async def test_two_installations_with_one_finalizer(server, start):
 
         manager = await start(colour)
         shops = manager.factory.informer(SHOPS, label_selector=f"colour={colour}")
-        manager.controller(shops, idle, name=colour).finalizer("released.test/domain", clean_up)
+        manager.controller(shops, idle, name=colour).finalizer("released.test/domain", clean_up, unselected=False)
 
     await install("blue")
     server.create(SHOPS, shop("a", labels={"colour": "blue"}))

@@ -214,7 +214,7 @@ JUNK = base64.b64encode(b"s3cret").decode()
         ("/etc/s3cret.yaml", "pass its content and not a path"),
         (base64.b64encode(content(token="s3cret").encode()), "decode the base64"),
         ("token: [s3cret", "is not YAML"),
-        (b"token: s3cret\xff", "has no current-context"),
+        (b"token: s3cret\xff", "is not valid UTF-8"),
         ("token: s3cret\ud800", "is not YAML"),
         pytest.param(b"#" * (17 << 20), "larger than 16 MiB", id="large"),
         (content(token="s3cret\nmore"), "line break"),
