@@ -94,10 +94,10 @@ class KeyMatcher:
 
     def missed_keys(self, found: Mapping[str, Raw], keys: Mapping[Field, str]) -> Iterator[tuple[Field, str]]:
         """Yield each optional attribute whose value an object has only under a key that the class does not read."""
-        unread = sorted(found.keys() - self.ignored_keys - {*keys.values()})
+        unread = found.keys() - self.ignored_keys - {*keys.values()}
         if not unread:
             return
-        with_value = {fold(key): key for key in unread if found[key] != RAW_NULL}
+        with_value = {fold(key): key for key in sorted(unread) if found[key] != RAW_NULL}
         for field, key in keys.items():
             if field.must_be_present or found.get(key, RAW_NULL) != RAW_NULL:
                 continue
@@ -108,7 +108,7 @@ class KeyMatcher:
         """Return the key under which an object has one attribute, or None. Unlike `match`, this learns nothing."""
         declared_key = field.attribute.key
         if field.attribute.key_is_derived and found.get(declared_key, RAW_NULL) == RAW_NULL:
-            undeclared = found.keys() - {other.attribute.key for other in self.fields}
+            undeclared = found.keys() - self.ignored_keys - {other.attribute.key for other in self.fields}
             if spellings := [key for key in undeclared if field.is_spelled(key)]:
                 return _choose(declared_key, spellings, found)
         return declared_key if declared_key in found else None

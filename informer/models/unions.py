@@ -10,10 +10,10 @@ from attrs import define, field
 from msgspec import Raw
 
 from informer.core.problems import Path, Problem
-from informer.models import tags
 from informer.models.class_shape import ClassShape
 from informer.models.shapes import Shape, split_object
 from informer.models.spelling import missing_field
+from informer.models.tags import Selector
 
 _Outcome: TypeAlias = tuple[Any, list[Problem]]
 
@@ -63,8 +63,8 @@ class UntaggedUnion(Shape):
     """A union whose branches are tried in order."""
 
     branches: Sequence[Shape]
-    # They are made on first use, because a class that contains this union has only some of its fields until then.
-    _outlines: list[tags.Outline] | None = field(default=None, init=False)
+    # It is made on first use, because a class that contains this union has only some of its fields until then.
+    _selector: Selector | None = field(default=None, init=False)
 
     @property
     def literals(self) -> tuple[object, ...]:  # noqa: D102
@@ -90,12 +90,12 @@ class UntaggedUnion(Shape):
 
     def _eligible(self, object_branches: list[Shape], raw: bytes) -> list[Shape]:
         """Return the branches that the tags in an object do not rule out."""
-        if self._outlines is None:
-            self._outlines = [branch.outline() for branch in object_branches]
-        if not any(outline.tags for outline in self._outlines):
+        if self._selector is None:
+            self._selector = Selector([branch.outline() for branch in object_branches])
+        if not self._selector.has_tags:
             return object_branches
         found = self._decode(split_object, raw, (), []) or {}  # if it is malformed, each branch reports that
-        return [object_branches[n] for n in tags.eligible(self._outlines, found)]
+        return [object_branches[n] for n in self._selector.eligible(found)]
 
     def _read_with_any_branch(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
         """Try every branch. If none accepts the value, report one problem that lists what all of them expect."""

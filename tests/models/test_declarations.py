@@ -15,7 +15,7 @@ import msgspec
 import pytest
 from msgspec import Meta
 
-from informer import Duration, InformerFactory, Quantity
+from informer import Duration, InformerFactory, KubeObject, Quantity
 from informer.models.reader import Reader, UnfitError
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read, thing
@@ -270,6 +270,13 @@ def test_tag_counts_under_any_key_that_its_class_reads(library, key, other_tag):
     for reader in readers_of(mine, make("attrs", "Other", class_name=(other_tag, "other"))):
         assert type(outcome(reader, {key: "mine"})) is mine
         assert outcome(reader, {key: "mine", "size": "big"}) is UnfitError
+
+
+def test_tag_counts_however_its_string_is_escaped():
+    """When a tag has a character that Go writes as an escape, it should still select its class."""
+    model = model_of("attrs", make("attrs", "Less", op=(Literal["<"], REQUIRED), limit=(int, 0)) | dict[str, Any])
+    with pytest.raises(UnfitError):
+        Reader(model, THINGS).read(KubeObject(rb'{"spec":{"it":{"op":"\u003c","limit":"5"}}}', "a", "shop"))
 
 
 @attrs.frozen
