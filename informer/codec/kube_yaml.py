@@ -237,7 +237,7 @@ def _naming_odd_spaces(events: Iterator[Any], text: str) -> Iterator[Any]:
         else:
             return
     except yaml.MarkedYAMLError as error:
-        found = error.problem_mark and _odd_space_behind(error.problem_mark, text, parsed)
+        found = _odd_space_behind(error.problem_mark, text, parsed)
         if not found:
             raise
     index = found.start()

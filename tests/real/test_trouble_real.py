@@ -8,7 +8,15 @@ from contextlib import nullcontext, suppress
 import pytest
 from attrs import evolve
 
-from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, Resource
+from informer import (
+    ApiError,
+    ApiListerWatcher,
+    IncompleteError,
+    InformerFactory,
+    ListOptions,
+    NotFollowedError,
+    Resource,
+)
 from informer.client.optional import OptionalListerWatcher
 from informer.health.status import NOT_INSTALLED
 from tests.controller.managing import Calls, managing, named
@@ -149,3 +157,23 @@ async def test_finalizing_objects_outside_the_label_selector_is_opt_in(core: Clu
     await operate("before", unselected=False)
     await operate("after", unselected=True)
     assert {*finalized} == {f"{namespace}/before", f"{namespace}/after"}
+
+
+async def test_existing_objects_never_look_absent(core: Cluster) -> None:
+    """When a Role lacks `watch`, a kind is served only in another version, or a cluster-scoped kind is declared as
+    namespaced, it should find the object or raise, and never present the cache as complete.
+    """
+    widgets, namespace = await core.widgets(), await core.namespace()
+    namespaces = Resource("", "v1", "namespaces", kind="Namespace", namespaced=True)
+    account = await core.account(may_read(namespaces), may_read(widgets), may_read(CONFIG_MAPS) | {"verbs": ["list"]})
+    async with InformerFactory(await core.api_client(kubeconfig=account)) as factory:
+        unwatched = factory.informer(CONFIG_MAPS, namespace=namespace)
+        other_version = factory.informer(evolve(widgets, version="v9"), optional=True)
+        cluster_scoped = factory.informer(namespaces)
+        await until(lambda: all(one.readable for one in factory.informers) and unwatched.health.state == "failing")
+        for informer, reason in ((unwatched, "403"), (other_version, "only in other API versions")):
+            with pytest.raises(IncompleteError, match=reason):
+                informer.lister.list(require_complete=True)
+        assert cluster_scoped.lister.get(namespace, namespace="shop").name == namespace
+        with pytest.raises(NotFollowedError):
+            unwatched.lister.get("kube-system/extension-apiserver-authentication", None)
