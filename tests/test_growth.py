@@ -55,6 +55,7 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
         jobs.invalid_items_with_model,
         jobs.invalid_items_with_pydantic,
         jobs.invalid_items_with_pydantic_model,
+        jobs.writes_beside_a_deep_field,
         jobs.waits_for_versions,
         jobs.withheld_by_namespace,
         jobs.index_lookups,

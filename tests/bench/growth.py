@@ -72,6 +72,7 @@ CASES = {
         Case(jobs.json_documents, 20_000),
         Case(jobs.yaml_fraction, 100_000, PeakMemory),
         Case(jobs.updates_of_one_label, 20, PeakMemory),
+        Case(jobs.writes_beside_a_deep_field, 76),
         Case(jobs.waits_for_versions, 200),
         Case(jobs.withheld_by_namespace, 200),
         Case(jobs.index_lookups, 50),

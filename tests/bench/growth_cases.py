@@ -30,6 +30,7 @@ from informer.client.decoder import ItemDecoder
 from informer.client.http import single_request
 from informer.client.list_reader import ListReader
 from informer.codec import kube_yaml, metadata
+from informer.controller import Context
 from informer.core.selectors import compile_label_selector
 from informer.degraded.validator import Validator
 from informer.informers.scope import PerNamespace
@@ -37,6 +38,7 @@ from informer.models.reader import Reader
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
 from tests.checks.schema_cases import crd
+from tests.controller.operating import WEBSITES, once, website
 from tests.support import WIDGETS
 
 Meter: TypeAlias = AbstractContextManager[object]
@@ -182,6 +184,23 @@ async def json_documents(size: int, meter: Meter) -> None:
     """Load a kubeconfig that consists of empty JSON objects."""
     with meter:
         assert len(kube_yaml.load_all("{}" * size)) == size
+
+
+async def writes_beside_a_deep_field(size: int, meter: Meter) -> None:
+    """Change one field with `edit` and with `json_patch`, beside a field that is nested `size` levels deep."""
+
+    def scale(site: dict[str, Any]) -> dict[str, Any]:
+        site["spec"]["replicas"] = 2
+        return site
+
+    async def write(_: KubeObject, context: Context) -> Any:
+        with meter:
+            await context.edit(WEBSITES, "a", scale)
+            return await context.json_patch(WEBSITES, "a", [{"op": "replace", "path": "/spec/replicas", "value": 3}])
+
+    async with FakeApiServer([WEBSITES]) as server:
+        server.create(WEBSITES, website(replicas=1, deep=json.loads('{"a":' * size + "1" + "}" * size)))
+        assert (await once(server, write))["spec"]["replicas"] == 3
 
 
 async def waits_for_versions(size: int, meter: Meter) -> None:
