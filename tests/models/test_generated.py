@@ -190,6 +190,11 @@ def test_random_models_read_valid_objects_and_report_invalid_fields(library: str
                 bad = rng.choice(values)
                 with pytest.raises(UnfitError) as caught:
                     reader.read(thing(spoilt(sample.json, path, bad)))
-                assert [(one.path, json.loads(one.value)) for one in caught.value.problems] == [(path, bad)], seed
+                (problem,) = caught.value.problems
+                assert problem.path == path, seed
+                if bad and isinstance(bad, list | dict):
+                    assert problem.value == ("[...]" if isinstance(bad, list) else "{...}"), seed
+                else:
+                    assert json.loads(problem.value) == bad, seed
                 named += 1
     assert named > 200

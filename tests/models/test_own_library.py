@@ -33,13 +33,15 @@ def stored(spec: Any) -> KubeObject:
     return KubeObject.parse(json.dumps({"metadata": METADATA, "spec": spec}).encode())
 
 
-def sent(reader: Reader[Any], obj: KubeObject, spec: Any, *, applies: bool = False) -> Any:
-    """The spec that a run for that object sends."""
+def written(reader: Reader[Any], obj: KubeObject, spec: Any, *, applies: bool = False) -> Any:
+    """Return the spec that an edit of that object stores, or that an apply sends."""
     writer = SimpleNamespace(api=None, informers=list, readers={}, warn_once=lambda *_: None)
     maker = InstanceWriter(
         writer, ReconciledModel(THINGS, obj, reader, None), THINGS, applies, lambda _: StoredObject(obj, True)
     )
-    return maker.encode({"metadata": METADATA, "spec": spec})["spec"]
+    if applies:
+        return maker.encode({"metadata": METADATA, "spec": spec})["spec"]
+    return maker.encode_edited(reader.model(spec=spec), maker.snapshot(reader.read(obj)), obj)["spec"]
 
 
 def changed(value: Any, path: Path, new: Any) -> Any:
@@ -62,8 +64,8 @@ def differences(one: Any, other: Any, path: Path = ()) -> Iterator[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_random_classes_decode_and_round_trip_without_loss(library: str) -> None:
-    """When an object is decoded into a typed class and one field is edited, the resulting patch or apply should change
-    only that field. The test generates the classes at random.
+    """When an object is decoded into a typed class and one field is changed, an edit or an apply should change only
+    that field. It may instead refuse to guess which stored list item a changed copy continues.
     """
     changes = 0
     for seed in range(EXAMPLES):
@@ -77,14 +79,20 @@ def test_random_classes_decode_and_round_trip_without_loss(library: str) -> None
             for _ in range(2):  # with new keys, and with known ones
                 assert reader.read(obj).spec == classes.read(kind, sample.json), case
             spec = reader.read(obj).spec
-            assert sent(reader, obj, spec) == {}, case
-            applied = sent(reader, obj, spec, applies=True)
+            assert written(reader, obj, spec) == sample.json, case
+            applied = written(reader, obj, spec, applies=True)
             assert merge_patch(sample.json, applied) == sample.json, case
             assert {*sample.json} - {*applied} <= {"unknown", *(k for k in sample.json if sample.json[k] is None)}, case
             for path, others in rng.sample(sample.leaves, min(3, len(sample.leaves))):
                 wanted = classes.read(kind, changed(sample.json, path, rng.choice(others)))
-                for applies in (False, True):
-                    after = merge_patch(sample.json, sent(reader, obj, wanted, applies=applies))
+                try:
+                    edited = written(reader, obj, wanted)
+                    applied = merge_patch(sample.json, written(reader, obj, wanted, applies=True))
+                except ValueError as error:
+                    if "is a changed copy" in str(error) and any(isinstance(step, int) for step in path[:-1]):
+                        continue
+                    raise
+                for after in (edited, applied):
                     assert classes.read(kind, after) == wanted, (*case, path)
                     # The other values of its list may get the spelling of the class.
                     place = path[:-1] if isinstance(path[-1], int) else path
