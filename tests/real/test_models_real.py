@@ -311,7 +311,7 @@ class Lease:
     spec: LeaseSpec
 
 
-@pytest.mark.parametrize("call", ["patch", "apply"])
+@pytest.mark.parametrize("call", ["edit", "apply"])
 @pytest.mark.parametrize("own_class", [False, True])
 async def test_writing_a_model_back_changes_only_the_modified_field(core: Cluster, call: str, own_class: bool) -> None:
     """When a reconcile sets `renew_time` on a typed Lease and writes the whole instance back, only that field should
@@ -324,9 +324,15 @@ async def test_writing_a_model_back_changes_only_the_modified_field(core: Cluste
     spec = {"acquireTime": "2030-01-02T03:04:05.000000Z", "holderIdentity": "me"}
     await core.create(leases, {"metadata": metadata, "spec": spec})
 
-    async def act(lease: Any, context: Context) -> None:
+    def renewed(lease: Any) -> Any:
         lease.spec.renew_time = datetime(2031, 1, 1, tzinfo=UTC)
-        await getattr(context, call)(*[leases] * (call == "apply"), lease)
+        return lease
+
+    async def act(lease: Any, context: Context) -> None:
+        if call == "edit":
+            await context.edit(leases, "it", renewed, model=model)
+        else:
+            await context.apply(leases, renewed(lease))
 
     model = Lease if own_class else importlib.import_module(f"{core.package}.client").V1Lease
     found = await rewritten(core, leases, model, namespace, act)

@@ -31,7 +31,7 @@ def by_kubectl(file: Path, data: bytes) -> Any:
     return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=CHILD_SECONDS).stdout)["spec"]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_ambiguous_scalars_are_read_as_in_kubectl(file: Path, encoding: str) -> None:
     """When YAML scalars resemble numbers, dates or booleans, such as `0x1`, `2024-01-01` or `on`, `kube_yaml.load`
     should parse them as kubectl does.
