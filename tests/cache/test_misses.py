@@ -61,14 +61,19 @@ async def server():
 
 
 @pytest.fixture
-async def synced(server):
+async def factory(server):
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        yield factory
+
+
+@pytest.fixture
+def synced(factory):
     async def lister_of(resource, **options):
         informer = factory.informer(resource, **options)
         await informer.wait_for_sync(timeout=10)
         return informer.lister
 
-    async with server.api_client() as api, InformerFactory(api) as factory:
-        yield lister_of
+    return lister_of
 
 
 @each_read
@@ -114,6 +119,18 @@ async def test_listing_of_an_unwatched_namespace_raises(synced, namespace, listi
 async def test_missing_or_impossible_name_is_absent(synced, namespace, key):
     """When a watched namespace lacks a name, or no object can have a key, it should be absent."""
     assert is_absent(await synced(CONFIG_MAPS, namespace=namespace), key)
+
+
+@pytest.mark.parametrize("model", [None, Named])
+async def test_each_watched_namespace_can_lack_an_object(factory, model):
+    """When an informer watches several namespaces, it should report a miss in any of them as absent."""
+    informer = factory.informer(CONFIG_MAPS, namespace=["bank", "empty", "shop"], model=model)
+    await informer.wait_for_sync(timeout=10)
+    await informer.add_namespace("later")
+    for namespace in ("bank", "empty", "shop", "later"):
+        assert is_absent(informer.lister, f"{namespace}/db")
+        assert len(informer.lister.list(namespace=namespace)) == (namespace in {"bank", "shop"})
+        assert await informer.wait_until(f"{namespace}/db", lambda obj: obj is None, timeout=10) is None
 
 
 @each_declared_scope
