@@ -1,4 +1,4 @@
-"""Ordinary mistakes in an argument get a clear error, and duck types that work are accepted."""
+"""Ordinary mistakes in an argument get a clear error."""
 
 import asyncio
 from datetime import timedelta
@@ -12,7 +12,6 @@ import eviction
 from informer import (
     DegradedListerWatcher,
     Duration,
-    InformerOptions,
     KubeObject,
     ListOptions,
     Metadata,
@@ -54,13 +53,12 @@ async def context(manager):
     ("call", "message"),
     [
         (lambda: SharedInformer(PODS), r"source must be a ListerWatcher, such as ApiListerWatcher\(api, resource\)"),
-        (lambda: InformerOptions(watch_timeout=timedelta(minutes=1)), r"watch_timeout .* pass its total_seconds\(\)"),
         (lambda: blocking.InformerFactory(None, options={"name": "a"}), "options must be an InformerOptions, not dict"),
     ],
 )
 def test_common_mistake_is_reported_with_its_fix(call, message):
-    """When a constructor such as `InformerOptions` gets a plausible but wrong argument, like a timedelta instead of
-    seconds, it should raise a TypeError that says what to pass instead.
+    """When a constructor such as `InformerFactory` gets a plausible but wrong argument, like a dict instead of
+    options, it should raise a TypeError that says what to pass instead.
     """
     with pytest.raises(TypeError, match=message):
         call()
@@ -155,14 +153,6 @@ def test_eviction_metrics_raises_type_error_if_throttle_is_none():
     """When `EvictionMetrics` is given None instead of the throttle that it reports on, it should raise a TypeError."""
     with pytest.raises(TypeError, match="throttle of EvictionMetrics must be an EvictionThrottle"):
         eviction.EvictionMetrics(CollectorRegistry(), throttle=None)
-
-
-async def test_fake_deployment_start_raises_type_error_if_server_is_none():
-    """When `FakeDeployment`, a helper that runs an operator in tests, is given None instead of a fake API server,
-    `start` should raise a TypeError saying that `server` must be a `FakeApiServer`.
-    """
-    with pytest.raises(TypeError, match="server must be a FakeApiServer"):
-        await testing.FakeDeployment(None).start(print, [])
 
 
 def test_attempt_with_an_invalid_duration_is_not_counted():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
@@ -18,6 +19,7 @@ from informer.client.shard import Shard
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.seconds import as_optional_seconds
 from informer.informers.options import InformerOptions, options_or_default
 
 T = TypeVar("T")
@@ -80,7 +82,7 @@ class InformerFactory:
         """
         self._lifetime.start()
 
-    def stop(self, *, timeout: float | None = STOP_SECONDS) -> None:
+    def stop(self, *, timeout: float | timedelta | None = STOP_SECONDS) -> None:
         """Drop the handlers' pending changes, wait for their running calls, and stop all informers.
 
         It may be called from any thread, from a handler and from a signal handler. It is idempotent, and is a no-op
@@ -90,7 +92,7 @@ class InformerFactory:
             timeout: The maximum number of seconds to wait for the handlers, or None to wait indefinitely. A handler
                 that is still running afterwards is named in a warning, and its thread ends when its call returns.
         """
-        self._lifetime.stop(timeout)
+        self._lifetime.stop(as_optional_seconds(timeout, "timeout"))
 
     def stopped(self) -> BaseException | None:
         """Wait until the factory has stopped. A program that only has handlers can keep its main thread waiting here.
@@ -276,7 +278,7 @@ class InformerFactory:
         finally:
             self._lifetime.try_to_run(remove)
 
-    def wait_for_sync(self, *, timeout: float | None = None) -> None:
+    def wait_for_sync(self, *, timeout: float | timedelta | None = None) -> None:
         """Wait until all of the factory's current informers have synced.
 
         The wait fails early if the server rejects an informer's requests three times in a row with 400, 401, 403,

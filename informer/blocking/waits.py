@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar, overload
 
@@ -26,9 +27,9 @@ def wait_for(
     /,
     *,
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> KubeObject: ...
 @overload
 def wait_for(
@@ -40,9 +41,9 @@ def wait_for(
     *,
     model: type[T],
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> T: ...
 def wait_for(
     client: Client,
@@ -53,9 +54,9 @@ def wait_for(
     *,
     model: type[Any] | None = None,
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> Any:
     """Wait until a condition is true of one object, and return the object in that state.
 
@@ -118,7 +119,14 @@ def wait_for(
 
 
 def wait_for_deletion(
-    client: Client, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "", timeout: float | None
+    client: Client,
+    resource: Resource,
+    name: str,
+    /,
+    *,
+    namespace: str = "",
+    uid: str = "",
+    timeout: float | timedelta | None,
 ) -> None:
     """Wait until an object is gone, or until another object has taken its name. This does not delete the object.
 

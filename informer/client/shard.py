@@ -9,7 +9,7 @@ from typing import Self
 
 from attrs import field, frozen
 
-from informer.core.arguments import describe_argument, require_member, require_number, require_string
+from informer.core.arguments import describe_argument, require_number, require_string
 
 _HASHES = 1 << 64
 _FNV_OFFSET = 0xCBF29CE484222325
@@ -101,7 +101,7 @@ class Shard:
 
     def has(self, uid: str) -> bool:
         """Return whether the object with this UID belongs to the shard."""
-        require_member("uid", uid, "encode", "a string")
+        require_string("uid", uid)
         return self._first <= hash_uid(uid) < self._end
 
 

@@ -23,7 +23,7 @@ from informer.controller.workqueue import Backoff, WorkItem
 from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
 from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller.writes.send.writer import Writer
-from informer.core.arguments import describe_argument, require_member
+from informer.core.arguments import describe_argument, require_string
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     InformerError,
@@ -201,7 +201,7 @@ class Controller(Runner, Generic[M]):
             TypeError: `formerly` is a single string, or contains something other than strings. Or the informer has a
                 selector, and `unselected` is missing.
         """
-        require_member("name", name, "__contains__", "a string")
+        require_string("name", name)
         if "/" not in name:
             raise ValueError(
                 f"the finalizer name {name!r} must have a domain prefix, such as example.test/{name},"

@@ -14,7 +14,7 @@ from informer.cache.handlers import Registration
 from informer.controller.cache_wait import is_terminating
 from informer.controller.gate import HeldKeys
 from informer.controller.run import Run
-from informer.core.arguments import require_member
+from informer.core.arguments import require_instance
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     ErrorLog,
@@ -143,7 +143,9 @@ def require_informer(informer: object) -> None:
     """Reject a `Resource` that was passed in place of its informer."""
     if isinstance(informer, Resource):
         raise TypeError(f"expected an informer, not the Resource {informer}; pass manager.factory.informer(resource)")
-    require_member("the informer", informer, "shard", "a SharedInformer from manager.factory.informer(resource)")
+    require_instance(
+        "the informer", informer, SharedInformer, "a SharedInformer from manager.factory.informer(resource)"
+    )
 
 
 def require_all_objects(informer: SharedInformer[Any]) -> None:

@@ -5,7 +5,8 @@ An error never shows an object, because it may be a Secret that was passed by mi
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections.abc import Iterable
+from numbers import Real
 
 _SCALARS = (str, int, float, type, type(None))
 
@@ -26,15 +27,15 @@ def wrong_type(name: str, value: object, expected: str) -> TypeError:
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
 
 
-def require_member(name: str, value: object, member: str, expected: str) -> None:
-    """Raise `TypeError` unless the argument has a member that the expected type has."""
-    if not _has_member(value, member):
+def require_instance(name: str, value: object, cls: type, expected: str) -> None:
+    """Raise `TypeError` unless the argument is an instance of the class, which `expected` describes."""
+    if not isinstance(value, cls):
         raise wrong_type(name, value, expected)
 
 
 def require_source(value: object) -> None:
-    """Raise `TypeError` unless the argument `source` has the `resource` of a `ListerWatcher`."""
-    if not _has_member(value, "resource"):
+    """Raise `TypeError` unless the argument `source` has the `resource` of a `ListerWatcher`, which is a protocol."""
+    if not (hasattr(type(value), "resource") or hasattr(value, "resource")):  # asking the class first runs no property
         raise TypeError(
             f"source must be a ListerWatcher, such as ApiListerWatcher(api, resource), not {type(value).__name__};"
             " a source needs a `resource` attribute as well as list() and watch()"
@@ -43,35 +44,18 @@ def require_source(value: object) -> None:
 
 def require_string(name: str, value: object) -> None:
     """Raise `TypeError` unless the argument is a string."""
-    require_member(name, value, "strip", "a string")
+    require_instance(name, value, str, "a string")
 
 
 def require_iterable(name: str, value: object) -> None:
     """Raise `TypeError` unless the argument can be iterated."""
-    require_member(name, value, "__iter__", "a list")
-
-
-def require_hashable(name: str, value: object, expected: str = "a string") -> None:
-    """Raise `TypeError` unless the argument can be the key of a dict."""
-    if getattr(type(value), "__hash__", None) is None:
-        raise wrong_type(name, value, expected)
+    require_instance(name, value, Iterable, "a list")
 
 
 def require_number(name: str, value: object, *, optional: bool = False) -> None:
     """Raise `TypeError` unless the argument is a number, or is None and `optional`."""
-    if value is None and optional:
-        return
-    if not hasattr(value, "__float__"):
-        raise wrong_type(name, value, "a number")
-
-
-def require_seconds(name: str, value: object, *, optional: bool = False) -> None:
-    """Raise `TypeError` unless the argument is a number of seconds, or is None and `optional`."""
-    if (value is None and optional) or hasattr(value, "__float__"):
-        return
-    if isinstance(value, timedelta):
-        raise TypeError(f"{name} must be a number of seconds, not a timedelta; pass its total_seconds()")
-    raise wrong_type(name, value, "a number of seconds")
+    if value is not None or not optional:
+        require_instance(name, value, Real, "a number")
 
 
 def require_page_size(value: object) -> None:
@@ -82,10 +66,6 @@ def require_page_size(value: object) -> None:
         raise wrong_type("page_size", value, "a positive integer or None")
     if value < 1:
         raise ValueError(f"page_size must be at least 1, or None for the default, not {value}")
-
-
-def _has_member(value: object, member: str) -> bool:
-    return hasattr(type(value), member) or hasattr(value, member)  # asking the class first runs no property
 
 
 def require_optional_bool(name: str, value: object) -> None:

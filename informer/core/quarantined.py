@@ -14,10 +14,10 @@ from informer.codec import raw_json
 from informer.codec.metadata import set_identity
 from informer.core import fix_commands
 from informer.core._base_errors import ContentNotKeptError
-from informer.core.arguments import require_member, require_string
+from informer.core.arguments import require_instance, require_string
 from informer.core.objects import ObjectMeta
 from informer.core.problems import Problem, concealed, excerpt
-from informer.core.resource import Resource
+from informer.core.resource import Resource, require_resource
 
 _SHOWN = 10
 _FINALIZERS = 5
@@ -71,9 +71,9 @@ class QuarantinedObject:
     _raw: Content = field(default=None, converter=_content, eq=False)  # The constructor's argument is `raw`.
 
     def __attrs_post_init__(self) -> None:
-        require_member("resource", self.resource, "sensitive", "a Resource")
+        require_resource(self.resource)
         require_string("key", self.key)
-        require_member("metadata", self.metadata, "annotations", "an ObjectMeta")
+        require_instance("metadata", self.metadata, ObjectMeta, "an ObjectMeta")
         object.__setattr__(self, "metadata", set_identity(replace(self.metadata, annotations={}), self))
         if self.resource.sensitive:
             object.__setattr__(self, "problems", tuple(concealed(problem, "", _HIDDEN) for problem in self.problems))

@@ -7,13 +7,13 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Container, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import AbstractContextManager, contextmanager
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 
 from attrs import evolve, frozen
 from msgspec.structs import replace
 
-from informer.core.arguments import require_number, require_seconds
+from informer.core.arguments import require_number
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.core.functions import is_asynchronous
 from informer.core.log_guard import guard
@@ -21,6 +21,7 @@ from informer.core.objects import KubeObject, is_recreated, same_content
 from informer.core.problems import Problem
 from informer.core.quarantined import QuarantinedObject, same_for_handlers
 from informer.core.resource import Resource
+from informer.core.seconds import as_seconds
 from informer.degraded.kept_bytes import KeptBytes
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.listerwatcher.protocol import Item
@@ -84,16 +85,16 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     def __init__(
         self,
         *,
-        remind_every: float = 300.0,
+        remind_every: float | timedelta = 300.0,
         max_entries: int | None = None,
         max_bytes: int = 64 << 20,
         logger: str = "informer.degraded",
         now: Callable[[], datetime] = lambda: datetime.now(UTC),
     ) -> None:
-        require_seconds("remind_every", remind_every)
+        remind_every = as_seconds(remind_every, "remind_every")
         require_number("max_entries", max_entries, optional=True)
         require_number("max_bytes", max_bytes)
-        if not 0 < remind_every < float("inf"):
+        if remind_every <= 0:
             raise ValueError(f"remind_every must be a positive, finite number of seconds, not {remind_every}")
         if max_entries is not None and max_entries < 0:
             raise ValueError(f"max_entries must be 0 or more, or None for no limit, not {max_entries}")

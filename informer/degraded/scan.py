@@ -4,17 +4,18 @@ preflight or a CI job.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from typing import Any, cast
 
 from attrs import evolve, frozen
 
 from informer.checks.field_checks import Check
-from informer.core.arguments import require_iterable, require_page_size, require_seconds
+from informer.core.arguments import require_iterable, require_page_size
 from informer.core.errors import AnswerTooLargeError, ApiError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
+from informer.core.seconds import as_seconds
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import timeouts
@@ -52,7 +53,7 @@ async def scan(
     checks: Iterable[Check] = (),
     model: type[Any] | None = None,
     decode: Callable[[KubeObject], object] | None = None,
-    request_timeout: float = timeouts.REQUEST,
+    request_timeout: float | timedelta = timeouts.REQUEST,
     page_size: int | None = None,
 ) -> ScanReport:
     """List a resource once, validate every object, and report the invalid ones.
@@ -80,11 +81,11 @@ async def scan(
             and the model or a check needs other fields.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: The source failed.
     """
-    require_seconds("request_timeout", request_timeout)
+    request_timeout = as_seconds(request_timeout, "request_timeout")
     require_iterable("checks", checks)
     require_page_size(page_size)
-    if not 1.0 <= request_timeout < math.inf:
-        raise ValueError(f"request_timeout must be at least 1 second and finite, not {request_timeout!r}")
+    if request_timeout < 1:
+        raise ValueError(f"request_timeout must be at least 1 second, not {request_timeout!r}")
     checks = tuple(checks)
     if model is not None:
         if decode is not None:

@@ -5,6 +5,7 @@ users the instance.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import timedelta
 from typing import Any
 
 from informer.cache.delta_queue import DeltaQueue
@@ -43,7 +44,9 @@ class ModelInformer(SharedInformer[Any]):
         """Add an index whose function receives model instances; see `SharedInformer.add_index`."""
         return super().add_index(name, _of_instance(values))
 
-    async def wait_until(self, key: str, predicate: Callable[[Any], object], *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
+    async def wait_until(
+        self, key: str, predicate: Callable[[Any], object], *, timeout: float | timedelta | None = None
+    ) -> Any:
         """Wait until `predicate` is true of a model instance, and return the instance; see
         `SharedInformer.wait_until`.
         """

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 from informer.cache.misses import Misses
-from informer.core.arguments import describe_argument, require_seconds
+from informer.core.arguments import describe_argument
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
 from informer.core.portable_timeout import portable
@@ -67,7 +67,6 @@ async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -
 
 async def for_sync(scope: Scope[T], timeout: float | None) -> None:
     """Wait until the first list is in the store and every index is built."""
-    require_seconds("timeout", timeout, optional=True)
     cache, connection = scope.cache, scope.connection
     assert connection is not None
     refused = _count_refusals(connection, _REFUSALS if timeout is not None else _REFUSALS | {404})
@@ -124,9 +123,8 @@ def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> C
     return refused
 
 
-async def for_version(scope: Scope[T], resource_version: str, timeout: float) -> None:
+async def for_version(scope: Scope[T], resource_version: str, timeout: float | None) -> None:
     """Wait until the cache has reached `resource_version` or a later version."""
-    require_seconds("timeout", timeout, optional=True)
     if not isinstance(resource_version, str) or not is_decimal(resource_version):
         raise ValueError(
             "the resource version must be a string of decimal digits so that it can be compared,"
@@ -156,7 +154,6 @@ async def for_object(
     """Wait until `predicate` is true of the object with this key, or of None if it does not exist, and return that
     value. With `misses`, raise like a lister if the cache cannot tell whether the object exists.
     """
-    require_seconds("timeout", timeout, optional=True)
     if scope.source.resource.namespaced != ("/" in key):
         wanted = "namespace/name" if scope.source.resource.namespaced else "name"
         raise ValueError(

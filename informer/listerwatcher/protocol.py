@@ -18,6 +18,7 @@ from informer.core.arguments import require_number
 from informer.core.objects import describe_value
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.seconds import as_seconds, total_seconds
 from informer.listerwatcher import timeouts
 
 T_co = TypeVar("T_co", covariant=True)
@@ -146,13 +147,13 @@ class ListOptions:
     resource_version: str | None = None
     limit: int | None = field(default=500)
     continue_token: str = ""
-    request_timeout: float = timeouts.REQUEST
+    request_timeout: float = field(default=timeouts.REQUEST, converter=total_seconds)
 
-    @limit.validator
-    def _positive(self, _: object, value: int | None) -> None:
-        require_number("limit", value, optional=True)
-        if value is not None and value < 1:
-            raise ValueError(f"limit must be at least 1, or None for no limit, not {value}")
+    def __attrs_post_init__(self) -> None:
+        as_seconds(self.request_timeout, "request_timeout")
+        require_number("limit", self.limit, optional=True)
+        if self.limit is not None and self.limit < 1:
+            raise ValueError(f"limit must be at least 1, or None for no limit, not {self.limit}")
 
 
 @frozen(kw_only=True)
@@ -168,9 +169,13 @@ class WatchOptions:
     """
 
     resource_version: str
-    timeout: float = timeouts.WATCH
+    timeout: float = field(default=timeouts.WATCH, converter=total_seconds)
     send_initial_events: bool = False
-    request_timeout: float = timeouts.REQUEST
+    request_timeout: float = field(default=timeouts.REQUEST, converter=total_seconds)
+
+    def __attrs_post_init__(self) -> None:
+        as_seconds(self.timeout, "timeout")
+        as_seconds(self.request_timeout, "request_timeout")
 
 
 class ListerWatcher(Protocol[T_co]):

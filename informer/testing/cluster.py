@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
-from informer.core.arguments import require_hashable, require_iterable, require_member, require_string
 from informer.core.loop_thread import LoopThread
 from informer.core.resource import Resource, built_in_kind, singular
 from informer.core.selectors import compile_label_selector
@@ -46,9 +45,7 @@ class FakeCluster:
         self._served: dict[PathParts, Served] = {}
         self._removed: set[PathParts] = set()
         self._objects = Objects(self._history, self._served, now, self._random)
-        require_iterable("resources", resources)
         for resource in resources:
-            require_member("each of the resources", resource, "plural", "a Resource")
             self.add_resource(resource)
 
     # ------------------------------------------------------------------ resources
@@ -116,7 +113,6 @@ class FakeCluster:
         Raises:
             StatusError: The object already exists (409) or is invalid (422).
         """
-        require_member("obj", obj, "get", "a dict")
         served = self._find(resource)
         namespace = (obj.get("metadata") or {}).get("namespace")
         return self._objects.create(served, self._key(served, "", namespace)[0], obj, _AS_GIVEN).copy()
@@ -136,7 +132,6 @@ class FakeCluster:
             StatusError: The object does not exist (404), has another resource version or UID (409), or is invalid
                 (422).
         """
-        require_member("obj", obj, "get", "a dict")
         served, meta = self._find(resource), obj.get("metadata") or {}
         key = self._key(served, meta.get("name", ""), meta.get("namespace"))
         return self._objects.update(served, key, obj, _AS_GIVEN).copy()
@@ -165,8 +160,6 @@ class FakeCluster:
             StatusError: The object does not exist (404), the patch names an outdated resource version (409), or the
                 patch or its result is invalid (422).
         """
-        if not isinstance(patch, list):
-            require_member("patch", patch, "get", "a dict, or a JSON Patch as a list")
         served = self._find(resource)
         return self._objects.patch(served, self._key(served, name, namespace), patch, _AS_GIVEN).copy()
 
@@ -234,7 +227,6 @@ class FakeCluster:
         Raises:
             ValueError: The selector is malformed, or `put_raw` stored bytes that are not valid JSON.
         """
-        require_string("label_selector", label_selector)
         matches = compile_label_selector(label_selector)
         stored = sorted(self._find(resource).table.objects.items())
         return [one.copy() for key, one in stored if namespace in (None, key[0]) and matches(one.labels)]
@@ -341,9 +333,7 @@ class FakeCluster:
 
     @staticmethod
     def _key(served: Served, name: str, namespace: str | None) -> Key:
-        require_hashable("name", name)
         if served.resource.namespaced:
-            require_hashable("namespace", namespace or None)
             return (namespace or "default", name)
         if namespace:
             raise ValueError(f"{served.resource} is cluster-scoped, so it takes no namespace; omit {namespace!r}")
@@ -351,5 +341,4 @@ class FakeCluster:
 
 
 def _path(resource: Resource) -> PathParts:
-    require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
     return (resource.group, resource.version, resource.plural)

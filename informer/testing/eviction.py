@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from attrs import Factory, define, field
 
-from informer.core.arguments import require_member, require_number
 from informer.core.resource import Resource
 from informer.core.selectors import compile_label_selector
 from informer.testing.apiserver.api_errors import StatusError, details, group_resource
@@ -64,8 +63,6 @@ class FakeEvictions:
     _denials: list[tuple[StatusError, Callable[[Mapping[str, Any]], bool]]] = field(default=Factory(list), init=False)
 
     def __attrs_post_init__(self) -> None:
-        require_member("server", self.server, "objects", "a FakeApiServer")
-        require_member("budgets", self.budgets, "plural", "a Resource")
         try:
             self.server.objects(self.budgets)
         except LookupError:
@@ -209,8 +206,6 @@ def budget(
     Returns:
         The PDB as a dict.
     """
-    require_number("allowed", allowed)
-    require_number("healthy", healthy)
     if expected is None:
         expected = healthy + (allowed == 0)
     return {

@@ -12,7 +12,6 @@ from typing import Any, TypeAlias
 
 from attrs import Factory, define, frozen
 
-from informer.core.arguments import require_member
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.portable_timeout import portable
@@ -86,7 +85,6 @@ class FakeListerWatcher:
         cluster: FakeCluster | None = None,
         now: Callable[[], datetime] = loop_now,
     ) -> None:
-        require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
         require_namespace(namespace)
         self._resource = resource
         self._namespace = namespace or None
@@ -219,7 +217,6 @@ class FakeListerWatcher:
         await asyncio.sleep(0)  # a real request always yields to other tasks
         if self._list_errors and (error := self._list_errors.popleft()):
             raise error
-        require_member("options", options, "continue_token", "a ListOptions")
         served, history = self.cluster.table(self._resource)
         query = {"resourceVersion": options.resource_version or "", "continue": options.continue_token}
         try:
@@ -250,7 +247,6 @@ class FakeListerWatcher:
             raise error
         served, history = self.cluster.table(self._resource)
         try:
-            require_member("options", options, "resource_version", "a WatchOptions")
             version = read_version(options.resource_version)
             if options.send_initial_events and not self.streaming_lists:
                 fault = ("sendInitialEvents", "Forbidden", "sendInitialEvents is forbidden for watch")

@@ -5,9 +5,9 @@
 from __future__ import annotations
 
 import inspect
-import math
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
+from datetime import timedelta
 from typing import Any, TypeVar, overload
 
 from attrs import define, evolve
@@ -20,6 +20,7 @@ from informer.core.hidden_variables import hiding_variables
 from informer.core.objects import KubeObject, is_recreated
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.seconds import as_optional_seconds
 from informer.informers.model_informer import instance_of
 from informer.waits.observer import Absent, Observation, Observer
 from informer.waits.summary import summarize
@@ -36,9 +37,9 @@ async def wait_for(
     /,
     *,
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> KubeObject: ...
 @overload
 async def wait_for(
@@ -50,9 +51,9 @@ async def wait_for(
     *,
     model: type[T],
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> T: ...
 async def wait_for(
     api_client: CallsApi,
@@ -63,9 +64,9 @@ async def wait_for(
     *,
     model: type[Any] | None = None,
     namespace: str = "",
-    timeout: float | None,
+    timeout: float | timedelta | None,
     wait_for_creation: bool = False,
-    recheck_period: float | None = None,
+    recheck_period: float | timedelta | None = None,
 ) -> Any:
     """Wait until a condition is true of one object, and return the object in that state.
 
@@ -107,8 +108,8 @@ async def wait_for(
     """
     api = find_api_client(api_client, instead="informer.blocking.wait_for")
     require_condition(condition)
-    _require_seconds("timeout", timeout)
-    _require_seconds("recheck_period", recheck_period)
+    timeout = as_optional_seconds(timeout, "timeout")
+    recheck_period = as_optional_seconds(recheck_period, "recheck_period")
     if recheck_period is not None and recheck_period <= 0:
         raise ValueError(
             f"recheck_period must be a positive number of seconds, or None for never, not {recheck_period!r}"
@@ -123,7 +124,14 @@ async def wait_for(
 
 
 async def wait_for_deletion(
-    api_client: CallsApi, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "", timeout: float | None
+    api_client: CallsApi,
+    resource: Resource,
+    name: str,
+    /,
+    *,
+    namespace: str = "",
+    uid: str = "",
+    timeout: float | timedelta | None,
 ) -> None:
     """Wait until an object is gone, or until another object has taken its name. This does not delete the object.
 
@@ -150,7 +158,7 @@ async def wait_for_deletion(
         ValueError: The name or namespace is invalid or missing, or `uid` is not a UID.
     """
     api = find_api_client(api_client, instead="informer.blocking.wait_for_deletion")
-    _require_seconds("timeout", timeout)
+    timeout = as_optional_seconds(timeout, "timeout")
     _require_uid(uid, name)
     observer = Observer(api, resource, name, namespace)
     wait = _DeletionWait(uid)
@@ -287,15 +295,6 @@ def _require_uid(uid: object, name: str) -> None:
         raise TypeError(f"uid must be a string, not a {type(uid).__name__}")
     if uid and (uid == name or re.search(r"""[\s'"]""", uid)):
         raise ValueError(f"{uid!r:.200} is not a UID; pass the object's metadata.uid, without quotes or whitespace")
-
-
-def _require_seconds(argument: str, value: object) -> None:
-    if value is None:
-        return
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError(f"{argument} must be a number of seconds or None, not a {type(value).__name__}")
-    if math.isnan(value):
-        raise ValueError(f"{argument} must be a number of seconds or None, not NaN")
 
 
 def _after(timeout: float | None) -> str:

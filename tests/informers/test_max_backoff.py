@@ -85,5 +85,5 @@ async def test_max_backoff_caps_the_rate_limit_interval(max_backoff, period):
 @pytest.mark.parametrize("wrong", [0, -1, 0.5, math.inf, math.nan, None, "1"])
 def test_invalid_max_backoff_raises_value_error(wrong):
     """When `max_backoff` is below 1 second or is not a finite number, `InformerOptions` should raise ValueError."""
-    with pytest.raises(ValueError, match="max_backoff must be a finite number of seconds and at least 1, not "):
+    with pytest.raises(ValueError, match=r"max_backoff must be (at least 1 second|a finite number of seconds)"):
         InformerOptions(max_backoff=wrong)

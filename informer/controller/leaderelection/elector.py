@@ -26,6 +26,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from datetime import timedelta
 from pathlib import Path
 from typing import Protocol
 
@@ -37,10 +38,11 @@ from informer.controller.leaderelection.clock import LeaseClock
 from informer.controller.leaderelection.lease import Lease
 from informer.controller.names import require_lease_name
 from informer.core import logs
-from informer.core.arguments import require_seconds, require_string
+from informer.core.arguments import require_string
 from informer.core.errors import ApiError, InformerError
 from informer.core.portable_timeout import portable
 from informer.core.resource import require_namespace
+from informer.core.seconds import as_seconds
 from informer.core.tasks import TaskGroup, create_task
 
 _NAMESPACE_FILE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
@@ -130,14 +132,14 @@ class LeaderElector:
         *,
         namespace: str = "",
         identity: str | None = None,
-        lease_duration: int = 15,
-        renew_deadline: float = 10.0,
-        retry_period: float = 2.0,
+        lease_duration: float | timedelta = 15,
+        renew_deadline: float | timedelta = 10.0,
+        retry_period: float | timedelta = 2.0,
         on_fatal: Callable[[str], object] = _exit_process,
     ) -> None:
-        require_seconds("lease_duration", lease_duration)
-        require_seconds("renew_deadline", renew_deadline)
-        require_seconds("retry_period", retry_period)
+        lease_duration = as_seconds(lease_duration, "lease_duration")
+        renew_deadline = as_seconds(renew_deadline, "renew_deadline")
+        retry_period = as_seconds(retry_period, "retry_period")
         if identity is not None:
             require_string("identity", identity)
         require_namespace(namespace)
@@ -146,7 +148,7 @@ class LeaderElector:
             raise ValueError(
                 "identity must not be empty, because that marks a Lease as not held; omit it to have one generated"
             )
-        if not (0 < retry_period * 1.2 < renew_deadline < lease_duration < math.inf):
+        if not (0 < retry_period * 1.2 < renew_deadline < lease_duration):
             raise ValueError(
                 "the durations must satisfy 0 < retry_period * 1.2 < renew_deadline < lease_duration, but retry_period"
                 f" is {retry_period}, renew_deadline is {renew_deadline} and lease_duration is {lease_duration}"

@@ -16,11 +16,10 @@ from informer.client.http import single_request
 from informer.client.http.transport import status_error
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.writer import Writer
-from informer.core.arguments import require_hashable
 from informer.core.errors import ApiError, QuarantinedError, is_gone
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
-from informer.core.resource import Resource, require_resource
+from informer.core.resource import Resource
 from informer.degraded.validator import Validator
 from informer.informers.model_informer import instance_of
 from informer.listerwatcher import timeouts
@@ -33,9 +32,7 @@ _MAX_READERS = 64
 
 async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespace: str, model: type | None) -> Any:
     """Return the live object or its model instance, or None if it does not exist. `Context.get` documents the errors."""
-    require_resource(resource)
     require_name(name)
-    require_hashable("model", model, "a class")
     key = reconcile.key_of(resource, name, namespace)
     # This comes before the request, so that an unusable model is rejected even while the object does not exist.
     reader = None if model is None else _reader(reconcile.writer, resource, model)

@@ -17,7 +17,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from aiohttp import web
 from attrs import Factory, define
 
-from informer.core.arguments import require_member, wrong_type
+from informer.core.arguments import wrong_type
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.requests import RecordedRequest
@@ -199,7 +199,6 @@ class Exchange:
 
     async def refuse(self, error: StatusError) -> None:
         """Send an error response with the status code, the Status body and the headers of a `StatusError`."""
-        require_member("error", error, "code", "a StatusError")
         await self.answer(error.code, error.body, headers=error.headers)
 
     async def finish(self, end: End) -> None:

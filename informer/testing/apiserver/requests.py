@@ -8,7 +8,6 @@ from urllib.parse import unquote
 
 from attrs import define, field
 
-from informer.core.arguments import require_member
 from informer.core.resource import Resource
 
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})  # as in Go's strconv.ParseBool
@@ -83,7 +82,6 @@ class RecordedRequest:
 
     def asks_for(self, resource: Resource) -> bool:
         """Return whether the request is for this resource: its collection, one of its objects, or a subresource."""
-        require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
         return (self.group, self.version, self.plural) == (resource.group, resource.version, resource.plural)
 
     @property
