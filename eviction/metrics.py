@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from attrs import frozen
 
-from eviction.decide.arguments import require_member
+from eviction.decide.arguments import require_instance
 from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -54,7 +54,9 @@ class EvictionMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry, /, *, throttle: EvictionThrottle) -> None:
-        require_member("registry", registry, "register", "a CollectorRegistry")
+        from prometheus_client import CollectorRegistry  # noqa: PLC0415 - keeps `import eviction` cheap
+
+        require_instance("registry", registry, CollectorRegistry, "a CollectorRegistry")
         self._throttle = throttle
         self._lock = threading.Lock()
         self._released: OrderedDict[Hashable, float] = OrderedDict()
@@ -207,7 +209,7 @@ class _Gauges:
 
     def set_throttle(self, throttle: EvictionThrottle) -> None:
         """Count the keys of the throttle of the registry's `EvictionMetrics`."""
-        require_member("the throttle of EvictionMetrics", throttle, "snapshot", "an EvictionThrottle")
+        require_instance("the throttle of EvictionMetrics", throttle, EvictionThrottle, "an EvictionThrottle")
         with self._lock:
             if self._throttle is not None:
                 raise ValueError(

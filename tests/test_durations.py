@@ -15,10 +15,12 @@ import eviction.blocking
 import informer
 from informer import blocking, controller, testing
 from informer.resources import NODES, PODS
+from informer.testing.eviction import FakeEvictions
 
 NODE = "node-1"
 POD = {"metadata": {"name": "a", "namespace": "default", "uid": "1", "deletionTimestamp": "2024-01-01T00:00:00Z"}}
 SECRET = "hunter2"
+OF_A_DRAIN = "volume_timeout skip_wait_for_delete_timeout request_timeout retry_interval"
 
 VALID = [12, 12.0, timedelta(seconds=12)]
 NOT_FINITE = [math.nan, math.inf, -math.inf, 10**400]
@@ -46,6 +48,10 @@ async def postpone(_, seconds):
     queue = controller.WorkQueue()
     queue.add("a")
     queue.postpone(await queue.get(), seconds)
+
+
+async def step(c, **arguments):
+    await eviction.Drainer(c.factory, wake=id).step(NODE, **arguments)
 
 
 def elector(c, **arguments):
@@ -102,15 +108,32 @@ CALLS = {
     "Backoff": ("initial maximum", lambda _, **a: controller.Backoff(**a)),
     "WorkQueue.add": ("after", lambda _, **a: controller.WorkQueue().add("a", **a)),
     "WorkQueue.postpone": ("seconds", postpone),
-    # EVICTION
+    "RetryError": ("delay", lambda _, **a: controller.RetryError(**a)),
+    "Requeue": ("delay", lambda _, delay: eviction.Requeue(delay)),
+    "Requeue.after": ("delay", lambda _, delay: eviction.Requeue.after(delay)),
+    "Requeue.from_result": ("requeue_after", lambda _, **a: eviction.Requeue.from_result(**a)),
+    "Deadline.since": ("timeout", lambda _, timeout: eviction.Deadline.since(datetime.now(UTC), timeout)),
+    "PassResults": ("floor ceiling retry_errors_in", lambda _, **a: eviction.PassResults(**a)),
+    "EvictionThrottle": ("interval max_interval", lambda _, **a: eviction.EvictionThrottle(**a)),
+    "EvictionThrottle.release": ("min_gap", lambda _, **a: eviction.EvictionThrottle().release(NODE, **a)),
+    "BudgetIndex": ("probe_every", lambda _, **a: eviction.BudgetIndex(eviction.EvictionThrottle(), wake=id, **a)),
+    "evict": ("timeout", lambda c, **a: eviction.evict(c.api, POD, **a)),
+    "drain": (f"timeout {OF_A_DRAIN}", lambda c, **a: eviction.drain(c.api, NODE, dry_run=True, **a)),
+    "blocking.drain": (
+        f"timeout {OF_A_DRAIN}",
+        in_thread(lambda c, **a: eviction.blocking.drain(c.api, NODE, dry_run=True, **a)),
+    ),
+    "Drainer": (OF_A_DRAIN, lambda c, **a: eviction.Drainer(informer.InformerFactory(c.api), wake=id, **a)),
+    "Drainer.step": ("volume_timeout", step),
 }
 
 
 @pytest.fixture
 async def cluster(tmp_path):
     async with testing.FakeApiServer([PODS, NODES]) as server, server.api_client() as api:
+        FakeEvictions(server)
         server.create(NODES, {"metadata": {"name": NODE}})
-        server.write_kubeconfig(tmp_path / "config")
+        server.kubeconfig(tmp_path / "config")
         async with informer.InformerFactory(api) as factory:
             pods = factory.informer(PODS, namespace=["default"])
             await pods.wait_for_sync()
@@ -133,7 +156,9 @@ async def test_duration_is_a_finite_number_or_a_timedelta(cluster, entry_point, 
     for value in VALID:
         await call(value)
     for value in NOT_FINITE + WRONG_TYPE:
-        with pytest.raises(ValueError, match=f"{argument}.* must be a finite number of seconds or a timedelta") as raised:
+        with pytest.raises(
+            ValueError, match=f"{argument}.* must be a finite number of seconds or a timedelta"
+        ) as raised:
             await call(value)
         assert isinstance(raised.value, TypeError) == (value in WRONG_TYPE)
         assert SECRET not in str(raised.value)
@@ -142,7 +167,7 @@ async def test_duration_is_a_finite_number_or_a_timedelta(cluster, entry_point, 
 def test_options_store_a_timedelta_as_seconds():
     """When a class of options is given a timedelta, it should equal the one that was given that number of seconds."""
     minute = timedelta(minutes=1)
-    assert controller.Backoff(minute, minute) == controller.Backoff(60, 60)
+    assert controller.Backoff(initial=minute, maximum=minute) == controller.Backoff(initial=60, maximum=60)
     assert informer.ListOptions(request_timeout=minute) == informer.ListOptions(request_timeout=60)
     for name in CALLS["InformerOptions"][0].split():
         assert getattr(informer.InformerOptions(**{name: minute}), name) == 60

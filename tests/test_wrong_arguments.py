@@ -140,12 +140,12 @@ async def test_delete_does_not_reject_a_non_string_uid_on_the_client_side(contex
     assert await context.delete(SECRETS, "missing", uid={"a": "b"}) is None
 
 
-async def test_dict_as_a_finalizer_name_raises_value_error(manager):
+async def test_dict_as_a_finalizer_name_raises_type_error(manager):
     """When a user registers a finalizer on a controller and passes a dict instead of a string as the finalizer's name,
-    the call should raise ValueError.
+    the call should raise TypeError.
     """
     controller = manager.controller(manager.factory.informer(PODS), AsyncMock())
-    with pytest.raises(ValueError, match="finalizer"):
+    with pytest.raises(TypeError, match="name must be a string, not dict"):
         controller.finalizer({}, AsyncMock())
 
 

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 
-def require_member(name: str, value: object, member: str, expected: str, *, optional: bool = False) -> None:
-    """Raise `TypeError` unless the argument has a member of the expected type, or is None and `optional`."""
-    if not (hasattr(value, member) or (value is None and optional)):
+
+def require_instance(name: str, value: object, cls: type, expected: str, *, optional: bool = False) -> None:
+    """Raise `TypeError` unless the argument is an instance of the class, or is None and `optional`."""
+    if not (isinstance(value, cls) or (value is None and optional)):
         raise TypeError(f"{name} must be {expected}, not {type(value).__name__}")
-
-
-def require_key(name: str, value: object) -> None:
-    """Raise `TypeError` unless the argument can be a key of the throttle."""
-    if getattr(type(value), "__hash__", None) is None:
-        raise TypeError(f"{name} must be hashable, such as the name of a node, not {type(value).__name__}")
 
 
 def require_pods(pods: object) -> None:
     """Raise `TypeError` unless the argument `pods` can be iterated."""
-    require_member("pods", pods, "__iter__", "a list of pods")
+    require_instance("pods", pods, Iterable, "a list of pods")
 
 
 def require_flags(**flags: object) -> None:
@@ -32,4 +28,5 @@ def require_flags(**flags: object) -> None:
 
 def require_clock(clock: object) -> None:
     """Raise `TypeError` unless the argument `clock` is a function."""
-    require_member("clock", clock, "__call__", "a function such as time.monotonic")
+    if not callable(clock):
+        raise TypeError(f"clock must be a function such as time.monotonic, not {type(clock).__name__}")

@@ -25,7 +25,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from eviction.decide.arguments import require_clock, require_member
+from eviction.decide.arguments import require_clock, require_instance
 from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
@@ -124,7 +124,7 @@ class PassResults:
         Raises:
             TypeError: `requeue` is neither a `Requeue` nor None.
         """
-        require_member("deadline", deadline, "clamp", "a Deadline", optional=True)
+        require_instance("deadline", deadline, Deadline, "a Deadline", optional=True)
         wanted = Requeue.DONE if requeue is None else requeue
         if not isinstance(wanted, Requeue):
             raise TypeError(

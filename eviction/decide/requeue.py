@@ -63,7 +63,7 @@ class Requeue:
         return cls(wanted) if wanted > 0 else cls.NOW
 
     @classmethod
-    def from_result(cls, *, requeue_after: float, requeue: bool = False) -> Requeue:
+    def from_result(cls, *, requeue_after: float | timedelta, requeue: bool = False) -> Requeue:
         """Convert controller-runtime's `Result{Requeue, RequeueAfter}` to a `Requeue`.
 
         Args:

@@ -1,31 +1,34 @@
-"""Validate duration arguments, which may be a finite number of seconds or a timedelta."""
+"""The rule for every duration argument: a finite number of seconds, or a timedelta.
+
+`informer.core.seconds` has the same rule, because neither package may import the other here.
+"""
 
 from __future__ import annotations
 
-import math
+import sys
 from datetime import timedelta
 from typing import Any
+
+
+class DurationTypeError(TypeError, ValueError):
+    """A duration has the wrong type. It is a ValueError too, so that one `except` catches every invalid duration."""
 
 
 def seconds(value: Any, what: str) -> float:
     """Convert a duration to seconds. `what` names the argument in the error message.
 
     Raises:
-        ValueError: The value is neither a finite number nor a timedelta. Booleans are rejected too, because `True`
+        DurationTypeError: The value is neither a number nor a timedelta. Booleans are rejected too, because `True`
             would silently mean one second.
+        ValueError: The number is not finite.
     """
     if isinstance(value, timedelta):
         return value.total_seconds()
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or not _finite(value):
-        raise ValueError(f"{what} must be a finite number of seconds or a timedelta, not {value!r}")
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        raise DurationTypeError(f"{what} must be a finite number of seconds or a timedelta, not {type(value).__name__}")
+    if not abs(value) <= sys.float_info.max:  # also true of NaN, and of an int that is too large for a float
+        raise ValueError(f"{what} must be a finite number of seconds or a timedelta, not {value!r:.30}")
     return float(value)
-
-
-def _finite(value: float) -> bool:
-    try:
-        return math.isfinite(value)
-    except OverflowError:  # an int too large for a float
-        return False
 
 
 def at_least(limit: float, value: Any, what: str) -> float:

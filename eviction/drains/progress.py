@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from attrs import evolve, field, frozen
 
-from eviction.decide.arguments import require_member
+from eviction.decide.arguments import require_instance
 from eviction.decide.pods import SHOWN_PODS
 from eviction.decide.requeue import Requeue
 from informer.core.errors import InformerError
@@ -238,7 +238,7 @@ class DrainError(InformerError):
     """
 
     def __init__(self, result: DrainResult) -> None:
-        require_member("result", result, "nodes", "a DrainResult")
+        require_instance("result", result, DrainResult, "a DrainResult")
         lines = [str(node) for node in result.nodes.values() if not node.done]
         head = [f"{len(lines)} of {len(result.nodes)} nodes not drained"] if len(result.nodes) > 1 else []
         super().__init__("\n".join(head + lines))

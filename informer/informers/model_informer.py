@@ -45,7 +45,11 @@ class ModelInformer(SharedInformer[Any]):
         return super().add_index(name, _of_instance(values))
 
     async def wait_until(
-        self, key: str, predicate: Callable[[Any], object], *, timeout: float | timedelta | None = None
+        self,
+        key: str,
+        predicate: Callable[[Any], object],
+        *,
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109 - part of the error's text
     ) -> Any:
         """Wait until `predicate` is true of a model instance, and return the instance; see
         `SharedInformer.wait_until`.

@@ -499,7 +499,6 @@ async def test_stop_cancels_a_running_on_unhealthy():
         ({"resync_period": -1.0}, "resync_period"),
         ({"resync_period": float("nan")}, "resync_period"),
         ({"relist_period": 0}, "relist_period must .*None for never, not 0"),
-        ({"watch_timeout": float("inf")}, "watch_timeout must be at least 1 second and finite, not inf"),
         ({"watch_timeout": 0}, "watch_timeout must .*, not 0"),
         ({"unhealthy_after": float("nan")}, "unhealthy_after must .*, not nan"),
         ({"max_bad": -1}, "max_bad must be 0 or more, or None for no limit, not -1"),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import pickle
 from dataclasses import dataclass
-from datetime import timedelta
 
 import pytest
 from kubernetes_asyncio.client import BatchV1Api, V1Job
@@ -288,8 +287,6 @@ async def test_cancellation_leaks_no_watch_or_task() -> None:
         ({"resource": UNSCOPED_JOBS, "namespace": ""}, ValueError, "remove namespaced=False"),
         ({"resource": UNSCOPED_JOBS, "namespace": "", "timeout": 0}, ValueError, "remove namespaced=False"),
         ({"resource": "jobs"}, TypeError, "resource must be a Resource"),
-        ({"timeout": timedelta(seconds=3)}, TypeError, "number of seconds"),
-        ({"timeout": float("nan")}, ValueError, "NaN"),
         ({"recheck_period": 0}, ValueError, "must be a positive number"),
         ({"condition": None}, TypeError, "must be a function"),
         ({"condition": "Complete"}, TypeError, "must be a function"),
