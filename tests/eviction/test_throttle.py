@@ -982,7 +982,7 @@ def test_invalid_rate_limiter_argument_raises_an_explanatory_error(throttle: Evi
     """
     with pytest.raises(TypeError, match="classify_refusal"):
         take(throttle, "n1").refused(ValueError("429"))  # type: ignore[arg-type]  # the mistake under test
-    with pytest.raises(TypeError, match="key must be hashable"):
+    with pytest.raises(TypeError, match="unhashable"):
         throttle.acquire(["n1"])  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(ValueError, match="min_gap"):
         throttle.release("n1", min_gap=-1)
