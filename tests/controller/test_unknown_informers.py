@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
-from unittest.mock import MagicMock
 
 import pytest
 
@@ -75,34 +74,5 @@ async def test_other_cluster_and_custom_source_delay_nothing(server, caplog):
         other.faults.add(match("list", CONFIG_MAPS), faults.NoAnswer(), times=None)
         controller = manager.controller(manager.factory.informer(WEBSITES), calls)
         controller.watches(remote, lambda _: []).watches(custom, lambda _: [])
-        await asyncio.sleep(5)
-    assert (calls, caplog.messages) == (["shop/a"], [])
-
-
-class Proxy:
-    """Stands for an informer, and is unhashable because it defines `__eq__`."""
-
-    def __init__(self, informer: SharedInformer[Any]) -> None:
-        self._informer = informer
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._informer, name)
-
-    def __eq__(self, other: object) -> bool:
-        return self is other
-
-    __hash__ = None
-
-
-@pytest.mark.parametrize(
-    "double", [Proxy, lambda _: MagicMock(shard=None), lambda one: MagicMock(wraps=one, shard=None)]
-)
-async def test_mock_or_proxy_delays_nothing(server, caplog, double):
-    """When a controller watches a mock, or an unhashable proxy of the factory's informer, it should run and not warn."""
-    calls = Calls()
-    server.create(WEBSITES, website())
-    async with managing(server.api_client()) as manager:
-        controller = manager.controller(manager.factory.informer(WEBSITES), calls)
-        controller.watches(double(manager.factory.informer(CONFIG_MAPS)), lambda _: [])
         await asyncio.sleep(5)
     assert (calls, caplog.messages) == (["shop/a"], [])

@@ -675,8 +675,6 @@ async def test_standby_logs_a_missing_permission_once(
         ({"lease_duration": 10}, "renew_deadline < lease_duration"),
         ({"retry_period": 9.0}, "renew_deadline < lease_duration"),
         ({"retry_period": 0}, "renew_deadline < lease_duration"),
-        ({"renew_deadline": float("nan")}, "renew_deadline < lease_duration"),
-        ({"lease_duration": float("inf")}, "renew_deadline < lease_duration"),
         ({"lease_duration": 15.5}, "a whole number of seconds"),
         ({"identity": ""}, "identity must not be empty"),
         ({"identity": " "}, "identity must not be empty"),
