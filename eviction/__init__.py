@@ -18,27 +18,27 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
-from eviction.decide.budget_index import BudgetIndex
-from eviction.decide.deadline import Deadline
-from eviction.decide.pass_results import PassResults
-from eviction.decide.pods import PodLike, PodRef, pods_to_evict
-from eviction.decide.refusal import Refusal, RefusalKind, classify_refusal
-from eviction.decide.requeue import Requeue, soonest
-from eviction.decide.throttle import Denied, EvictionThrottle, Permit
-from eviction.metrics import EvictionMetrics
-from eviction.send.evict import CallsApi, EvictResult, NodeResult, Outcome, evict, evict_node
+from eviction._decide.budget_index import BudgetIndex
+from eviction._decide.deadline import Deadline
+from eviction._decide.pass_results import PassResults
+from eviction._decide.pods import PodLike, PodRef, pods_to_evict
+from eviction._decide.refusal import Refusal, RefusalKind, classify_refusal
+from eviction._decide.requeue import Requeue, soonest
+from eviction._decide.throttle import Denied, EvictionThrottle, Permit
+from eviction._metrics import EvictionMetrics
+from eviction._send.evict import CallsApi, EvictResult, NodeResult, Outcome, evict, evict_node
 
 if TYPE_CHECKING:
-    from eviction.drains.drain import cordon, drain, uncordon
-    from eviction.drains.drainer import Drainer
-    from eviction.drains.progress import BlockReason, DrainError, DrainResult, NodeProgress
+    from eviction._drains.drain import cordon, drain, uncordon
+    from eviction._drains.drainer import Drainer
+    from eviction._drains.progress import BlockReason, DrainError, DrainResult, NodeProgress
 else:
 
     def __getattr__(name: str) -> object:
-        """Import `eviction.drains` on first use, because it needs `informer` and the rest of this package does not."""
+        """Import `eviction._drains` on first use, because it needs `informer` and the rest of this package does not."""
         if name not in __all__:
             raise AttributeError(f"module 'eviction' has no attribute {name!r}")
-        return getattr(importlib.import_module("eviction.drains.drain"), name)
+        return getattr(importlib.import_module("eviction._drains.drain"), name)
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})

@@ -1,10 +1,10 @@
-"""`python -m informer`: see `informer.cli`."""
+"""`python -m informer`: see `informer._cli`."""
 
 from __future__ import annotations
 
 import sys
 
-from informer.cli.main import main as _main
+from informer._cli.main import main as _main
 
 
 def main() -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 
 __all__ = [
     "API_SERVICES",

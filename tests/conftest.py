@@ -24,8 +24,8 @@ import hypothesis
 import pytest
 from hypothesis.internal.conjecture import providers
 
-from informer.core import log_guard
-from informer.testing.virtual import VirtualTimeLoop
+from informer._core import log_guard
+from informer.testing._virtual import VirtualTimeLoop
 from tests.hosts import HOSTS, CoarseLoop, TickingLoop, eager
 from tests.ports import create_server_on_a_reserved_port
 

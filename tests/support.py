@@ -27,9 +27,9 @@ from informer import (
     Withheld,
     checks,
 )
-from informer.cache.delta_queue import DeltaQueue
-from informer.cache.store import Cache
-from informer.core.objects import make_key
+from informer._cache.delta_queue import DeltaQueue
+from informer._cache.store import Cache
+from informer._core.objects import make_key
 from informer.testing import FakeListerWatcher
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")

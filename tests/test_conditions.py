@@ -8,8 +8,8 @@ import pytest
 from kubernetes_asyncio import client
 
 from informer import KubeObject, Resource, WaitError
+from informer._models.reader import Reader
 from informer.conditions import has_condition, job_succeeded, pod_ready, pod_succeeded, rolled_out
-from informer.models.reader import Reader
 from tests.waits.objects import COMPLETE, FAILED, condition
 
 EARLY, LATE = "2026-01-01T00:00:00Z", "2026-01-01T00:10:00Z"

@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 from informer import load_manifests
-from informer.codec import brackets, fields, kube_yaml, metadata
+from informer._codec import brackets, fields, kube_yaml, metadata
 from tests.bench import growth_cases as jobs
 from tests.bench.growth import PeakMemory, line
 

@@ -6,8 +6,8 @@ its name to `KINDS` in `by_name.py` for the `--check` flag, and to `cli/cel.py` 
 
 from __future__ import annotations
 
-from informer.checks.crd_schema import SchemaCheck
-from informer.checks.field_checks import (
+from informer.checks._crd_schema import SchemaCheck
+from informer.checks._field_checks import (
     Check,
     FieldCheck,
     duration,
@@ -16,8 +16,8 @@ from informer.checks.field_checks import (
     schema,
     timestamp,
 )
-from informer.checks.known_bad_keys import known_bad
-from informer.checks.value_types import of_type
+from informer.checks._known_bad_keys import known_bad
+from informer.checks._value_types import of_type
 
 __all__ = [
     "Check",

@@ -6,15 +6,15 @@ Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElecto
 from __future__ import annotations
 
 from eviction import Requeue
-from informer.controller.context import Context
-from informer.controller.controller import Controller
-from informer.controller.failures import RetryError, TerminalError
-from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
-from informer.controller.log_filter import ReconcileFields
-from informer.controller.manager import Manager
-from informer.controller.singleton import Singleton
-from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writes.conditions import Condition
+from informer.controller._context import Context
+from informer.controller._controller import Controller
+from informer.controller._failures import RetryError, TerminalError
+from informer.controller._leaderelection.elector import LeaderElector, Leadership, NotLeaderError
+from informer.controller._log_filter import ReconcileFields
+from informer.controller._manager import Manager
+from informer.controller._singleton import Singleton
+from informer.controller._workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller._writes.conditions import Condition
 
 __all__ = [
     "Backoff",

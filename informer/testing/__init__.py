@@ -13,18 +13,18 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any, Final
 
-from informer.testing.virtual import DeadlockError, VirtualClock, VirtualTimeLoop, now, run
+from informer.testing._virtual import DeadlockError, VirtualClock, VirtualTimeLoop, now, run
 
 if TYPE_CHECKING:
     from informer.testing import faults
-    from informer.testing.apiserver.api_errors import StatusError
-    from informer.testing.apiserver.exchange import End
-    from informer.testing.apiserver.requests import RecordedRequest
-    from informer.testing.cluster import FakeCluster
-    from informer.testing.deployment import FakeDeployment
+    from informer.testing._apiserver.api_errors import StatusError
+    from informer.testing._apiserver.exchange import End
+    from informer.testing._apiserver.requests import RecordedRequest
+    from informer.testing._cluster import FakeCluster
+    from informer.testing._deployment import FakeDeployment
+    from informer.testing._memory import FakeListerWatcher
+    from informer.testing._server import FakeApiServer, SubresourceCall, SubresourceHandler
     from informer.testing.faults import Faults, Match, Rule, match
-    from informer.testing.memory import FakeListerWatcher
-    from informer.testing.server import FakeApiServer, SubresourceCall, SubresourceHandler
 
 __all__ = [
     "DeadlockError",
@@ -50,18 +50,18 @@ __all__ = [
 
 # These names are imported on first use, so that a test that needs only the virtual loop does not import aiohttp.
 _LAZY: Final = {
-    "End": "apiserver.exchange",
-    "FakeApiServer": "server",
-    "FakeCluster": "cluster",
-    "FakeDeployment": "deployment",
-    "FakeListerWatcher": "memory",
+    "End": "_apiserver.exchange",
+    "FakeApiServer": "_server",
+    "FakeCluster": "_cluster",
+    "FakeDeployment": "_deployment",
+    "FakeListerWatcher": "_memory",
     "Faults": "faults",
     "Match": "faults",
-    "RecordedRequest": "apiserver.requests",
+    "RecordedRequest": "_apiserver.requests",
     "Rule": "faults",
-    "StatusError": "apiserver.api_errors",
-    "SubresourceCall": "server",
-    "SubresourceHandler": "server",
+    "StatusError": "_apiserver.api_errors",
+    "SubresourceCall": "_server",
+    "SubresourceHandler": "_server",
     "match": "faults",
 }
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from informer import connect
-from informer.client.http.api_client import send
+from informer._client.http.api_client import send
 from tests.bench.measure import begin
 from tests.bench.process import Bursts, bring_updates
 

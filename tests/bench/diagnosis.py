@@ -25,7 +25,7 @@ QUESTIONS = {
 }
 # The command line, which says at its end what the process has used.
 _PROGRAM = (
-    "import sys; from informer.cli.main import main; from tests.bench import measure;"
+    "import sys; from informer._cli.main import main; from tests.bench import measure;"
     "main(sys.argv[1:]); print(measure.cpu(), measure.peak(), file=sys.stderr)"
 )
 

@@ -26,15 +26,15 @@ from informer import (
     SharedInformer,
     checks,
 )
-from informer.client.decoder import ItemDecoder
-from informer.client.http import single_request
-from informer.client.list_reader import ListReader
-from informer.codec import kube_yaml, metadata
+from informer._client.decoder import ItemDecoder
+from informer._client.http import single_request
+from informer._client.list_reader import ListReader
+from informer._codec import kube_yaml, metadata
+from informer._core.selectors import compile_label_selector
+from informer._degraded.validator import Validator
+from informer._informers.scope import PerNamespace
+from informer._models.reader import Reader
 from informer.controller import Context
-from informer.core.selectors import compile_label_selector
-from informer.degraded.validator import Validator
-from informer.informers.scope import PerNamespace
-from informer.models.reader import Reader
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
 from tests.checks.schema_cases import crd

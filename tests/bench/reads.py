@@ -190,14 +190,14 @@ async def controller(keys: int) -> dict[str, Any]:
     )
     async with informer:
         await informer.wait_for_sync()
-        for handler in informer.handlers:
+        for handler in informer._registrations:
             await handler.wait_for_sync()
         began = time.thread_time()
-        running = asyncio.create_task(one.run(Mock(informers=lambda: [informer])))
+        running = asyncio.create_task(one._run(Mock(informers=lambda: [informer])))
         running.add_done_callback(lambda _: ended.set())  # or its failure would be a hang
         await ended.wait()
         spent = time.thread_time() - began
-        one.shut_down()
+        one._shut_down()
         await running
     assert left == 0, "each object has one run"
     return {

@@ -22,7 +22,7 @@ import aiohttp
 from aiohttp import web
 
 from informer import connect
-from informer.client.http.api_client import send
+from informer._client.http.api_client import send
 from tests.bench.objects import PODS, WORKLOADS, namespace
 from tests.bench.process import cpu_of
 

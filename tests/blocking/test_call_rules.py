@@ -89,8 +89,8 @@ def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
         call(method)
     expected = ["default"] if method == "SharedInformer.remove_namespace" else ["default", "spare"]
     assert [*pods.health.namespaces] == expected
-    assert pods._twin.scopes["default"].cache._waiting == {}
-    assert pods._twin.scopes["default"].cache._version_waits == []
+    assert pods._twin._scopes["default"].cache._waiting == {}
+    assert pods._twin._scopes["default"].cache._version_waits == []
     eventually(lambda: not pods._lifetime.thread._tasks)
     assert (pods.health.synced, len(pods.lister)) == (True, 2)
 
@@ -119,7 +119,7 @@ def busy_handler(pods):
 @pytest.mark.usefixtures("busy_handler")
 def test_remove_informer_completes_despite_ctrl_c(factory, pods, monkeypatch):
     """When Ctrl-C arrives while `remove_informer` waits for a running handler, the informer should still be removed."""
-    monkeypatch.setattr("informer.cache.handlers.Handler.remove", wait_for_ctrl_c)
+    monkeypatch.setattr("informer._cache.handlers.Handler.remove", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
         factory.remove_informer(pods)
     assert (factory.informers, pods.health.state) == ([], "stopped")
@@ -168,10 +168,10 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
     """When the factory is stopped while `remove_informer` waits for a running handler, `remove_informer` should return
     normally.
     """
-    monkeypatch.setattr("informer.blocking.shared_informer.wait_for_thread", lambda *_: pytest.fail("still waiting"))
+    monkeypatch.setattr("informer.blocking._shared_informer.wait_for_thread", lambda *_: pytest.fail("still waiting"))
     with ThreadPoolExecutor(1) as pool:
         removal = pool.submit(factory.remove_informer, pods)
-        eventually(lambda: not pods._twin.handlers)
+        eventually(lambda: not pods._twin._registrations)
         factory.stop(timeout=0)
     assert removal.result() is None
 

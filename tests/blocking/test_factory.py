@@ -90,8 +90,8 @@ def test_reads_raise_where_objects_only_look_absent(server, factory):
 @pytest.mark.parametrize("of_factory", [True, False])
 def test_wait_for_sync_raises_when_the_factory_is_stopped(server, factory, monkeypatch, of_factory):
     """When the factory is stopped during `wait_for_sync`, the SyncError should say that the factory was stopped."""
-    waiting, for_sync = threading.Event(), informer.informers.waiting.for_sync
-    monkeypatch.setattr("informer.informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))
+    waiting, for_sync = threading.Event(), informer._informers.waiting.for_sync
+    monkeypatch.setattr("informer._informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))
     server.faults.add(lambda _: True, faults.Delay(10 * SECONDS), times=None)
     pods = factory.informer(PODS)
     with ThreadPoolExecutor(1) as pool:
@@ -228,7 +228,7 @@ def test_stop_waits_for_the_running_call(factory, pods):
     assert calls.next() == "a"
     with ThreadPoolExecutor() as pool:
         stopping = pool.submit(factory.stop, timeout=None)
-        eventually(lambda: not pods._twin.handlers)
+        eventually(lambda: not pods._twin._registrations)
         assert not stopping.done()
         ended.set()
     assert calls.next() == 2
@@ -304,7 +304,7 @@ def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
 
     def on_add(_):
         began.set()
-        eventually(lambda: not pods._twin.handlers)
+        eventually(lambda: not pods._twin._registrations)
         send()
         assert signalled.wait(SECONDS)
 
@@ -320,8 +320,8 @@ def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
     factory.informer(PODS, decode=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS))
     thread = threads.next()
     with monkeypatch.context() as patch:
-        patch.setattr("informer.blocking.lifetime.CLEANUP_SECONDS", 0.01)
-        patch.setattr("informer.core.loop_thread.CLEANUP_SECONDS", 0.01)
+        patch.setattr("informer.blocking._lifetime.CLEANUP_SECONDS", 0.01)
+        patch.setattr("informer._core.loop_thread.CLEANUP_SECONDS", 0.01)
         factory.stop()
     assert thread.is_alive()
     release.set()
@@ -359,7 +359,7 @@ def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, 
     pods = factory.informer(PODS)
     with pods.changes() as changes:
         assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
-        monkeypatch.setattr("informer.cache.store.Cache.apply", bug)
+        monkeypatch.setattr("informer._cache.store.Cache.apply", bug)
         touch(server, "a", 1)
         with pytest.raises(InformerError) as raised:
             next(changes)

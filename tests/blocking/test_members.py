@@ -79,10 +79,10 @@ def test_reconnect_reopens_a_silent_watch(server, pods):
     touch_and_wait(server, pods, [1])
     pods.reconnect(silent_for=10 * SECONDS)
     touch_and_wait(server, pods, [2])
-    assert len(server.watches()) == 1
+    assert len(server._open_watches()) == 1
     pods.reconnect(silent_for=0)
-    eventually(lambda: len(server.watches()) == 2)
-    assert len(server.lists()) == 1
+    eventually(lambda: len(server._open_watches()) == 2)
+    assert len(server._list_requests()) == 1
 
 
 def test_namespaces_can_be_added_and_removed(server, factory):
@@ -141,7 +141,7 @@ def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
     factory.start()
     pods = factory.informer(PODS)
     pods.wait_for_sync()
-    monkeypatch.setattr("informer.cache.store.Cache.apply", fail)
+    monkeypatch.setattr("informer._cache.store.Cache.apply", fail)
     touch(server, "a", 1)
     assert factory.stopped() is pods.stopped() is bug
     factory.stop()
@@ -177,7 +177,7 @@ def test_wait_until_checks_each_version_in_the_calling_thread(server, factory):
     found = pods.wait_until("default/a", is_second, timeout=SECONDS)
     assert (type(found), number(found)) == (Pod, "2")
     assert seen == [(value, threading.current_thread()) for value in (None, "1", "2")]
-    assert pods._twin.scopes[""].cache._waiting == {}
+    assert pods._twin._scopes[""].cache._waiting == {}
 
 
 def test_zero_timeout_checks_the_predicate_once(pods):
@@ -207,7 +207,7 @@ def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monke
         if len(seen) == 1:
             touch_and_wait(server, pods, [1, 2, 3])
             pods._lifetime.call(timeouts.next().reschedule, 0)
-            eventually(lambda: not pods._twin.scopes[""].cache._waiting)
+            eventually(lambda: not pods._twin._scopes[""].cache._waiting)
 
     monkeypatch.setattr(asyncio, "timeout", timeout)
     with pytest.raises(TimeoutError):
@@ -310,7 +310,7 @@ def test_remove_informer_waits_for_a_running_handler(factory, pods):
     assert calls.next() == "a"
     with ThreadPoolExecutor(1) as pool:
         removal = pool.submit(factory.remove_informer, pods)
-        eventually(lambda: not pods._twin.handlers)
+        eventually(lambda: not pods._twin._registrations)
         assert not removal.done()
         release.set()
         removal.result()
@@ -341,7 +341,7 @@ def test_remove_informer_times_out_and_names_the_handler(factory, pods, monkeypa
     threads, release = Calls(), threading.Event()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS), name="router")
     thread = threads.next()
-    monkeypatch.setattr("informer.blocking.shared_informer.STOP_SECONDS", 0.01)
+    monkeypatch.setattr("informer.blocking._shared_informer.STOP_SECONDS", 0.01)
     factory.remove_informer(pods)
     assert caplog.messages == ["handler router is still running, and remove_informer() no longer waits for it"]
     assert factory.informers == []
@@ -377,7 +377,7 @@ def test_factory_cannot_remove_another_factorys_informer(client, factory, pods):
     with blocking.InformerFactory(client) as other, pytest.raises(ValueError, match="does not belong"):
         other.remove_informer(pods)
     registration.wait_for_sync()
-    assert len(pods._twin.handlers) == 1
+    assert len(pods._twin._registrations) == 1
 
 
 def test_wait_until_rejects_a_coroutine_as_the_result(pods):

@@ -70,7 +70,7 @@ wait_for_pod_c()
         assert process.stdout.readline() == "waiting\n"
         server.create(PODS, pod("c"))
         assert process.stdout.readline() == "c\n"
-    assert len(server.watches()) == 1
+    assert len(server._open_watches()) == 1
 
 
 # These versions refuse to start any thread after the main thread has returned (cpython#113964).

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from informer import Added, InformerError, InformerOptions, Removed, SyncError, Updated, blocking
-from informer.core.daemon_threads import DaemonThread
+from informer._core.daemon_threads import DaemonThread
 from informer.resources import PODS
 from tests.blocking.support import Calls, eventually, pod, touch, wait_for_ctrl_c
 from tests.processes import SECONDS, interruptible
@@ -124,7 +124,7 @@ def test_remove_waits_for_the_call_and_drops_pending_changes(pods):
 
     def on_add(obj):
         entered.set()
-        eventually(lambda: not pods._twin.handlers)
+        eventually(lambda: not pods._twin._registrations)
         calls.append(obj.name)
 
     registration = pods.add_handler(on_add=on_add)
@@ -221,7 +221,7 @@ def test_changes_resumes_after_an_interruption(server, pods, monkeypatch):
     with pods.changes() as changes:
         assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
         with monkeypatch.context() as patch, interruptible():
-            patch.setattr("informer.cache.delta_queue.DeltaQueue.wait", wait_for_ctrl_c)
+            patch.setattr("informer._cache.delta_queue.DeltaQueue.wait", wait_for_ctrl_c)
             with pytest.raises(KeyboardInterrupt):
                 next(changes)
         server.create(PODS, pod("c"))

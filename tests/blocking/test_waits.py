@@ -54,7 +54,7 @@ def test_throttled_list_is_retried_with_a_zero_timeout(server, connection) -> No
     """When its LIST request gets a 429 with Retry-After, `blocking.wait_for` should retry, even with `timeout=0`."""
     server.faults.add(match("list"), faults.status_answer(429, "TooManyRequests", "try later", retry_after=1))
     assert wait(connection, bool, timeout=0).name == "migrate"
-    assert [one.status for one in server.lists()] == [429, 200]
+    assert [one.status for one in server._list_requests()] == [429, 200]
 
 
 def test_failed_wait_raises_the_asyncio_errors(server, connection) -> None:

@@ -11,16 +11,16 @@ from typing import Any, Literal
 import pytest
 from attrs import Factory, define
 
-from informer.cache.backoff import Limiter, RetryDelays
-from informer.cache.reflector import Reflector
-from informer.core.errors import ApiError
-from informer.core.objects import KubeObject
-from informer.core.problems import Problem
-from informer.core.quarantined import QuarantinedObject
-from informer.core.resource import Resource
-from informer.health.metrics import Recorder
-from informer.health.status import ConnectionStatus
-from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
+from informer._cache.backoff import Limiter, RetryDelays
+from informer._cache.reflector import Reflector
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer._core.problems import Problem
+from informer._core.quarantined import QuarantinedObject
+from informer._core.resource import Resource
+from informer._health.metrics import Recorder
+from informer._health.status import ConnectionStatus
+from informer._listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from tests.support import WIDGETS
 
 FOREVER = object()

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.cache.backoff import RETRY_AFTER_CAP, Limiter, RetryDelays
-from informer.testing.virtual import run
+from informer._cache.backoff import RETRY_AFTER_CAP, Limiter, RetryDelays
+from informer.testing._virtual import run
 
 
 def test_delay_doubles_up_to_30_seconds() -> None:

@@ -10,9 +10,9 @@ from unittest.mock import patch
 import pytest
 
 from informer import KubeObject, SharedInformer
-from informer.cache.delta_queue import ChangeIterator, DeltaQueue
-from informer.cache.handlers import SLOW_END_SECONDS, Callbacks, Handler
-from informer.core._aio import BackgroundTasks, TimeSlice
+from informer._cache.delta_queue import ChangeIterator, DeltaQueue
+from informer._cache.handlers import SLOW_END_SECONDS, Callbacks, Handler
+from informer._core._aio import BackgroundTasks, TimeSlice
 from tests.support import Bench, good, obj, short, source
 
 

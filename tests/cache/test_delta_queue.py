@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import Change, InformerError, KubeObject, Quarantined, Removed, Updated
-from informer.cache.delta_queue import ChangeIterator, DeltaQueue
+from informer._cache.delta_queue import ChangeIterator, DeltaQueue
 from informer.testing import run
 from tests.support import Bench, Replay, bad, drain, gone, good, obj, short
 

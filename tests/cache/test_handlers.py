@@ -503,7 +503,7 @@ async def test_handler_added_during_changes_misses_and_repeats_nothing(fake: Fak
             for _ in range(number % 4):
                 await asyncio.sleep(0)
         await settle()
-        state = informer.scopes[""].cache.state
+        state = informer._scopes[""].cache.state
         for replay in replays:
             replay.agrees({key: item.object.raw for key, item in state.items.items()}, set(state.quarantined))
 
@@ -884,7 +884,7 @@ async def test_handler_that_hangs_in_a_thread_is_logged(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When a handler added with `in_thread=True` hangs, the informer should log a warning."""
-    monkeypatch.setattr("informer.cache.handlers.SLOW_CALL_SECONDS", 0.01)
+    monkeypatch.setattr("informer._cache.handlers.SLOW_CALL_SECONDS", 0.01)
     gate = threading.Event()
 
     def hang(_: Any) -> None:

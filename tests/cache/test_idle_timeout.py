@@ -7,7 +7,7 @@ import math
 
 import pytest
 
-from informer.cache.idle_timeout import Cutoff, IdleTimeout
+from informer._cache.idle_timeout import Cutoff, IdleTimeout
 
 
 async def _watch(

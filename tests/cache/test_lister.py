@@ -14,7 +14,7 @@ from informer import (
     Resource,
     SharedInformer,
 )
-from informer.cache.lister import Index, Lister
+from informer._cache.lister import Index, Lister
 from tests.support import CLUSTERS, WIDGETS, Bench, bad, by_spec, good, names, obj, source
 
 READS = {

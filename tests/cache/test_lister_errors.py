@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from informer import IncompleteError, InformerError, NotFollowedError, NotFoundError, NotSyncedError
-from informer.cache.lister import Lister
-from informer.cache.store import Cache
+from informer._cache.lister import Lister
+from informer._cache.store import Cache
 from tests.support import WIDGETS, Bench, bad, good, obj
 
 

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from informer import IncompleteError, InformerError, Item, KubeObject, QuarantinedError, Withheld
-from informer.cache.lister import Lister
-from informer.cache.store import Cache
-from informer.informers.model_informer import _Instances
-from informer.models.reader import ModelledObject
+from informer._cache.lister import Lister
+from informer._cache.store import Cache
+from informer._informers.model_informer import _Instances
+from informer._models.reader import ModelledObject
 from tests.support import WIDGETS, Bench, bad, good, names, obj
 
 Event = Item[KubeObject] | Withheld

@@ -8,9 +8,9 @@ from typing import Any, Literal, TypeAlias
 
 import pytest
 
-from informer.core.errors import ApiError, InformerError, ItemTooLargeError, StreamBrokenError
-from informer.core.objects import KubeObject
-from informer.listerwatcher.protocol import Bookmark, Page
+from informer._core.errors import ApiError, InformerError, ItemTooLargeError, StreamBrokenError
+from informer._core.objects import KubeObject
+from informer._listerwatcher.protocol import Bookmark, Page
 from tests.cache.reflecting import (
     EXPIRED,
     FIRST,

@@ -7,9 +7,9 @@ from itertools import pairwise, repeat
 
 import pytest
 
-from informer.cache.backoff import Limiter
-from informer.core.errors import ApiError, StreamBrokenError
-from informer.listerwatcher.protocol import WatchOptions
+from informer._cache.backoff import Limiter
+from informer._core.errors import ApiError, StreamBrokenError
+from informer._listerwatcher.protocol import WatchOptions
 from tests.cache.reflecting import (
     EXPIRED,
     FIRST,

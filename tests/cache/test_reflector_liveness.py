@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from informer import ApiError, Bookmark
-from informer.cache.idle_timeout import IdleTimeout
-from informer.cache.list_schedule import RELIST_RETRY_SECONDS
+from informer._cache.idle_timeout import IdleTimeout
+from informer._cache.list_schedule import RELIST_RETRY_SECONDS
 from tests.cache.reflecting import FIRST, FOREVER, START, Running, Source, item, page, running
 
 DOWN = ApiError("the connection broke", reason="ConnectionError")

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from attrs import Factory, define
 
-from informer.cache.reflector import Reflector
-from informer.core.errors import ApiError
-from informer.core.objects import KubeObject
-from informer.core.resource import Resource
-from informer.health.metrics import Recorder
-from informer.health.status import ConnectionStatus
-from informer.listerwatcher.protocol import ListOptions, Page, WatchOptions
+from informer._cache.reflector import Reflector
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer._health.metrics import Recorder
+from informer._health.status import ConnectionStatus
+from informer._listerwatcher.protocol import ListOptions, Page, WatchOptions
 from tests.cache.reflecting import EXPIRED, ReflectorStore, final_bookmark, item, page
 from tests.support import WIDGETS
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from informer.cache.backoff import Limiter
-from informer.core.errors import ApiError, StreamBrokenError
+from informer._cache.backoff import Limiter
+from informer._core.errors import ApiError, StreamBrokenError
 from tests.cache.reflecting import START, Source, page, running
 
 

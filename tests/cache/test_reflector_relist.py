@@ -10,8 +10,8 @@ from typing import Any, Literal
 
 import pytest
 
-from informer.core.errors import ApiError, InformerError
-from informer.listerwatcher.protocol import WatchOptions
+from informer._core.errors import ApiError, InformerError
+from informer._listerwatcher.protocol import WatchOptions
 from tests.cache.reflecting import (
     FIRST,
     FOREVER,

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from informer.cache.failure_log import describe
-from informer.core.errors import AnswerTooLargeError, ApiError, StreamBrokenError
-from informer.core.resource import Resource
-from informer.listerwatcher.protocol import Bookmark
+from informer._cache.failure_log import describe
+from informer._core.errors import AnswerTooLargeError, ApiError, StreamBrokenError
+from informer._core.resource import Resource
+from informer._listerwatcher.protocol import Bookmark
 from tests.cache.reflecting import (
     EXPIRED,
     FOREVER,

@@ -1,4 +1,4 @@
-"""`informer.cache.reflector_state`: the table of list, watch and relist, row by row."""
+"""`informer._cache.reflector_state`: the table of list, watch and relist, row by row."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Callable
 
 import pytest
 
-from informer.cache.list_schedule import UNCONFIRMED_SECONDS
-from informer.cache.reflector_state import (
+from informer._cache.list_schedule import UNCONFIRMED_SECONDS
+from informer._cache.reflector_state import (
     FAILED_WATCHES,
     Phase,
     ReflectorState,
     WatchRecord,
 )
-from informer.cache.streaming_lists import StreamingLists
-from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
-from informer.core.versions import is_decimal, is_older
-from informer.listerwatcher.protocol import ListOptions
+from informer._cache.streaming_lists import StreamingLists
+from informer._core.errors import ApiError, ItemTooLargeError, StreamBrokenError
+from informer._core.versions import is_decimal, is_older
+from informer._listerwatcher.protocol import ListOptions
 
 EXPIRED = ApiError("too old", status=410, reason="Expired")
 EXPIRED_IN_STREAM = ApiError("too old", reason="Gone")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from informer.cache.reflector_state import ReflectorState
-from informer.cache.renewals import PAUSE_SECONDS, Renewals
-from informer.cache.streaming_lists import StreamingLists
-from informer.listerwatcher.timeouts import WATCH_OVERDUE
+from informer._cache.reflector_state import ReflectorState
+from informer._cache.renewals import PAUSE_SECONDS, Renewals
+from informer._cache.streaming_lists import StreamingLists
+from informer._listerwatcher.timeouts import WATCH_OVERDUE
 
 
 def paused_at(now: float) -> Renewals:

@@ -30,8 +30,8 @@ from informer import (
     SharedInformer,
     Updated,
 )
-from informer.cache.handlers import Handler
-from informer.core.objects import same_content
+from informer._cache.handlers import Handler
+from informer._core.objects import same_content
 from informer.testing import End, FakeApiServer, VirtualTimeLoop
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
 
@@ -136,7 +136,7 @@ class Histories(RuleBasedStateMachine):
 
     @property
     def objects(self) -> dict[tuple[str, str], Any]:
-        return self.server.table(WIDGETS)[0].table.objects
+        return self.server._table(WIDGETS)[0].table.objects
 
     def remove(self, namespace: str, name: str) -> None:
         if (namespace, name) in self.objects:
@@ -259,7 +259,7 @@ class Histories(RuleBasedStateMachine):
         return good, bad
 
     def in_step(self) -> bool:
-        state = self.informer.scopes[""].cache.state
+        state = self.informer._scopes[""].cache.state
         good, bad = self.expected()
         return (
             self.informer.health.synced
@@ -267,14 +267,14 @@ class Histories(RuleBasedStateMachine):
             and state.quarantined.keys() == bad
             and all(same_content(item.object.raw, good[key]) for key, item in state.items.items())
             and all(
-                same_content(held.withheld.entry.content.raw or b"", self.objects[tuple(key.split("/"))].whole)
+                same_content(held.withheld.entry._kept_content.raw or b"", self.objects[tuple(key.split("/"))].whole)
                 for key, held in state.quarantined.items()
             )
         )
 
     def compare(self) -> None:
         good, bad = self.expected()
-        state = self.informer.scopes[""].cache.state
+        state = self.informer._scopes[""].cache.state
         assert state.items.keys() == good.keys()
         assert state.quarantined.keys() == bad
         assert self.in_step(), "the keys are right and some content is old"

@@ -27,11 +27,11 @@ from informer import (
     SharedInformer,
     WatchOptions,
 )
-from informer.cache.lister import Lister
-from informer.cache.state import IndexData, unchanged
-from informer.cache.store import Cache
-from informer.core.objects import is_recreated
-from informer.listerwatcher.protocol import Deleted, Item, Withheld
+from informer._cache.lister import Lister
+from informer._cache.state import IndexData, unchanged
+from informer._cache.store import Cache
+from informer._core.objects import is_recreated
+from informer._listerwatcher.protocol import Deleted, Item, Withheld
 from informer.testing import FakeListerWatcher, run
 from tests.support import WIDGETS, Bench, bad, by_spec, drain, gone, good, obj
 
@@ -400,7 +400,7 @@ async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.Monke
     """When an index is added to the cache in the middle of a relist, the new index should end up covering every
     relisted object.
     """
-    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(f"a{n}", 1, tags=["old"])) for n in range(5)))
     collected = bench.cache.collect()
@@ -765,7 +765,7 @@ async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.Monke
     """When objects are updated or deleted while a resync is in progress, handlers should receive those changes, and no
     resync event with the objects' old states.
     """
-    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
     bench.delivered()

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from informer import Item
-from informer.cache.state import unchanged
-from informer.core._aio import BackgroundTasks, TimeSlice
+from informer._cache.state import unchanged
+from informer._core._aio import BackgroundTasks, TimeSlice
 from tests.support import Bench, bad, by_spec, good, obj
 
 

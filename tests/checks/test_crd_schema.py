@@ -13,8 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import FieldCheck, KubeObject, ScanReport, checks, scan
-from informer.checks import crd_schema, openapi_formats
-from informer.listerwatcher.protocol import Page
+from informer._listerwatcher.protocol import Page
+from informer.checks import _crd_schema as crd_schema
+from informer.checks import _openapi_formats as openapi_formats
 from tests.checks.schema_cases import CASES, SPEC_SCHEMA, crd
 from tests.degraded.support import Scripted, widget
 

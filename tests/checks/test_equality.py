@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import get_args
 
 from informer import checks
-from informer.checks.value_types import TypeName
+from informer.checks._value_types import TypeName
 from tests.checks.schema_cases import SPEC_SCHEMA, crd
 
 KEYS = {"shop/a"}

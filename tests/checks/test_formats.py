@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.checks import formats
+from informer.checks import _formats as formats
 
 DATA = Path(__file__).parents[1] / "data"
 TABLE = json.loads((DATA / "go_duration_table.json").read_text())

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from informer.checks.patterns import compiled
+from informer.checks._patterns import compiled
 from tests.checks.pattern_cases import COMMON_ATOMS, random_pattern, random_text
 
 

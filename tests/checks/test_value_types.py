@@ -8,7 +8,7 @@ import pickle
 import pytest
 
 from informer import KubeObject, checks
-from informer.degraded.validator import Validator
+from informer._degraded.validator import Validator
 
 
 def problems(check: checks.FieldCheck, spec: object) -> list:

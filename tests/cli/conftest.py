@@ -10,8 +10,8 @@ import pytest
 from attrs import frozen
 
 from informer import Resource
-from informer.cli.main import execute
-from informer.cli.parser import parse
+from informer._cli.main import execute
+from informer._cli.parser import parse
 from informer.testing import FakeApiServer
 from tests.support import PODS
 

@@ -26,7 +26,7 @@ def pools(server):
 
 
 def limits(server):
-    return {int(request.query["limit"]) for request in server.lists()}
+    return {int(request.query["limit"]) for request in server._list_requests()}
 
 
 @pytest.mark.usefixtures("pools")
@@ -118,7 +118,7 @@ async def test_failed_discovery_does_not_name_chunk_size(server, cli, mode, faul
     """When a request other than a list breaks off or gets a 504, `scan` should not name `--chunk-size`."""
     server.faults.add(match(), fault, times=None)
     assert "--chunk-size" not in (await cli("scan", "nodepools", "-A", *mode)).error
-    assert not server.lists()
+    assert not server._list_requests()
 
 
 async def test_drain_does_not_name_chunk_size(server, cli):

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from eviction import NodeProgress
-from informer.cli.drain_display import frame
-from informer.cli.parser import parse
+from informer._cli.drain_display import frame
+from informer._cli.parser import parse
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, NODES
 from tests.cli.conftest import Cli

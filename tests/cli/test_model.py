@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from informer import ApiListerWatcher, scan
-from informer.cli.model import find_model
+from informer._cli.model import find_model
 from informer.testing import FakeApiServer
 from tests.cli.conftest import NODEPOOLS, Cli, pool
 

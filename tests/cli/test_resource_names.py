@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from informer import Resource
-from informer.cli.errors import CommandError
-from informer.cli.resource_names import resolve
-from informer.core.errors import ApiError
+from informer._cli.errors import CommandError
+from informer._cli.resource_names import resolve
+from informer._core.errors import ApiError
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, PODS
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from informer import Resource
-from informer.checks.by_name import KINDS
-from informer.cli import cel, rules
-from informer.cli.checks import parse_check
-from informer.cli.errors import CommandError
-from informer.codec import kube_yaml
+from informer._cli import cel, rules
+from informer._cli.checks import parse_check
+from informer._cli.errors import CommandError
+from informer._codec import kube_yaml
+from informer.checks._by_name import KINDS
 
 RESOURCE = Resource("example.test", "v1", "widgets", kind="Widget")
 TEXT: dict[str, Any] = {"type": "string"}
@@ -222,7 +222,7 @@ def test_generated_cel_uses_only_functions_with_a_known_minimum_version(kind: st
     """
     called = set(re.findall(r"(\w+)\(", cel.expression("object", None, ["spec", None, "size"], kind)))
     assert called
-    assert called <= cel.FUNCTIONS.keys(), "add the new function to FUNCTIONS in informer/cli/cel.py"
+    assert called <= cel.FUNCTIONS.keys(), "add the new function to FUNCTIONS in informer/_cli/cel.py"
 
 
 def test_line_break_in_a_field_name_cannot_escape_a_yaml_comment() -> None:

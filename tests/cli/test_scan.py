@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from informer import Resource
-from informer.cli.parser import parse
+from informer._cli.parser import parse
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, PODS, Cli, nodepools_crd, pool
 
@@ -239,7 +239,7 @@ async def test_expired_continue_token_restarts_the_scan(server: FakeApiServer, c
     found = await cli("scan", "nodepools", "-A", *CHECK, "-o", "json")
     report = json.loads(found.out)
     assert (found.code, report["checked"], len(report["bad"])) == (1, 1200, 12)
-    assert len(server.lists(NODEPOOLS)) == 2 + 3
+    assert len(server._list_requests(NODEPOOLS)) == 2 + 3
 
 
 async def test_crd_schema_reports_violations_and_unchecked_rules(server: FakeApiServer, cli: Cli) -> None:
@@ -320,7 +320,7 @@ async def test_crd_file_replaces_the_crd_of_the_cluster(server: FakeApiServer, c
     found = await cli("scan", "nodepools", "--crd-file", str(file))
     assert found.code == 1
     assert "an integer, not a string" in found.out
-    assert server.lists(CRDS) == []
+    assert server._list_requests(CRDS) == []
 
 
 @pytest.mark.parametrize(
@@ -442,7 +442,7 @@ async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServe
     """
     server.create(CRDS, CRD)
     found = await cli("scan", "nodepools", *CHECK, "--print-rules")
-    assert (found.code, found.err, server.lists(NODEPOOLS)) == (0, "", [])
+    assert (found.code, found.err, server._list_requests(NODEPOOLS)) == (0, "", [])
     policy, binding = yaml.safe_load_all(found.out)
     _, *fragment = (line[1:] for line in found.out.splitlines() if line.startswith("#  "))
     crd = yaml.safe_load("\n".join(fragment))

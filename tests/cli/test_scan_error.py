@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from informer import Resource
-from informer.diagnosis import survey
-from informer.diagnosis.log import MAX_ERRORS
+from informer._diagnosis import survey
+from informer._diagnosis.log import MAX_ERRORS
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
 from tests.support import PODS

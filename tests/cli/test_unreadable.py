@@ -11,10 +11,10 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, Resource
-from informer.cli import unreadable
+from informer._cli import unreadable
 from informer.resources import SECRETS
 from informer.testing import FakeApiServer, faults, match
-from informer.testing.apiserver.lists import list_page
+from informer.testing._apiserver.lists import list_page
 from tests.cli.conftest import NODEPOOLS, Cli
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
@@ -42,7 +42,7 @@ def choke_on(server: FakeApiServer, bad: Collection[str], message: str) -> None:
         request = exchange.request
         keys = [f"{request.namespace}/{request.name}"]
         if request.verb == "list":
-            served, history = server.table(NODEPOOLS)
+            served, history = server._table(NODEPOOLS)
             items = json.loads(list_page(history, served, request))["items"]
             keys = ["{namespace}/{name}".format(**item["metadata"]) for item in items]
         first = next((key for key in keys if key in bad), None)
@@ -119,7 +119,7 @@ async def test_scan_stops_retrying_when_a_storage_read_error_repeats(cli: Cli, s
     outcome = await cli("scan", str(NODES))
     assert outcome.code == 1
     assert [line[:4] for line in outcome.out.splitlines()[:3]] == ["NAME", "one ", "two\\"]
-    assert len(server.lists()) == 3
+    assert len(server._list_requests()) == 3
 
 
 async def test_forbidden_get_ends_the_search(cli: Cli, server: FakeApiServer) -> None:

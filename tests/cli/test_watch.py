@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from informer.cli.main import execute
-from informer.cli.parser import parse
-from informer.cli.render import Style
+from informer._cli.main import execute
+from informer._cli.parser import parse
+from informer._cli.render import Style
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import NODEPOOLS, Cli, pool
 

@@ -15,10 +15,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Withheld
-from informer.client.decoder import ItemDecoder
-from informer.client.list_reader import ListReader
-from informer.codec import brackets, raw_json
-from informer.listerwatcher.protocol import Item, Page
+from informer._client.decoder import ItemDecoder
+from informer._client.list_reader import ListReader
+from informer._codec import brackets, raw_json
+from informer._listerwatcher.protocol import Item, Page
 from informer.testing import run
 from tests.codec.test_raw_json import HOSTILE
 from tests.support import WIDGETS

@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from informer.client.lister_watcher import ApiListerWatcher
-from informer.codec import brackets
-from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
-from informer.core.objects import KubeObject
-from informer.core.resource import Resource
-from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
+from informer._client.lister_watcher import ApiListerWatcher
+from informer._codec import brackets
+from informer._core.errors import ApiError, ItemTooLargeError, StreamBrokenError
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer._listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
 
@@ -117,7 +117,7 @@ async def test_list_options_become_query_parameters(
     """
     server.faults.add(LIST, faults.Answer(200, page()))
     await ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector="a=b,c", field_selector="x=y").list(options)
-    (request,) = server.lists(WIDGETS)
+    (request,) = server._list_requests(WIDGETS)
     assert request.query == query | {"labelSelector": "a=b,c", "fieldSelector": "x=y"}
     assert request.path == "/apis/example.test/v1/namespaces/team-a/widgets"
 
@@ -146,7 +146,7 @@ async def test_watch_requests_bookmarks_a_timeout_and_no_compression(
     server.faults.add(WATCH, faults.Script())
     async with ApiListerWatcher(api, WIDGETS).watch(options):
         pass
-    (request,) = server.watches(WIDGETS)
+    (request,) = server._open_watches(WIDGETS)
     assert request.query == {"watch": "true", "allowWatchBookmarks": "true"} | more
     assert request.headers["accept-encoding"] == "identity"
 

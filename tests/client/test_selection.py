@@ -12,7 +12,7 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
-from informer.controller.writes.send.writer import Writer
+from informer.controller._writes.send.writer import Writer
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
 
@@ -152,7 +152,7 @@ async def test_status_without_a_kind_still_triggers_a_relist(line: bytes) -> Non
         server.faults.add(match("watch"), faults.Script(line))
         informer = factory.informer(WIDGETS)
         await asyncio.sleep(0.5)
-        assert (len(server.lists()), informer.health.last_error) == (2, None)
+        assert (len(server._list_requests()), informer.health.last_error) == (2, None)
 
 
 @pytest.mark.parametrize("spec", ["good", "?"])
@@ -240,7 +240,7 @@ async def test_objects_are_kept_if_no_listed_object_has_the_selected_label(
             informer = factory.informer(WIDGETS, **options)
             await asyncio.sleep(10)
             assert " ".join(sorted(one.name for one in informer.lister.list())) == cached
-            assert len(server.lists()) == len(lists)
+            assert len(server._list_requests()) == len(lists)
             assert False not in [informer.selects(one) for one in informer.lister.list()]
 
 

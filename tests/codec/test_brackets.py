@@ -1,4 +1,4 @@
-"""`informer.codec.brackets`: finding where items begin and end by brackets alone."""
+"""`informer._codec.brackets`: finding where items begin and end by brackets alone."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from informer.codec import brackets
-from informer.codec.brackets import ScanError, elements, members
+from informer._codec import brackets
+from informer._codec.brackets import ScanError, elements, members
 
 TEXT = st.text(alphabet=st.one_of(st.sampled_from('{}[],:"\\ \n\u2028é'), st.characters(exclude_categories=["Cs"])))
 VALUES = st.recursive(

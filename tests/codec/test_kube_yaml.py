@@ -7,7 +7,7 @@ import json
 import pytest
 import yaml
 
-from informer.codec import kube_yaml
+from informer._codec import kube_yaml
 
 READ = {
     "[=, <, <<, 2024-01-01, 2024-01-01T00:00:00Z]": ["=", "<", "<<", "2024-01-01", "2024-01-01T00:00:00Z"],

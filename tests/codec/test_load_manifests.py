@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from informer import load_manifests
-from informer.codec import kube_yaml
+from informer._codec import kube_yaml
 from tests.codec.test_kube_yaml import READ, REFUSED
 
 WIDGET = {"apiVersion": "example.test/v1", "kind": "Widget"}

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from informer.codec import metadata
-from informer.codec.metadata import Head, ObjectMeta, OwnerReference
+from informer._codec import metadata
+from informer._codec.metadata import Head, ObjectMeta, OwnerReference
 
 HEADS = [
     (

@@ -1,4 +1,4 @@
-"""`informer.codec.raw_json`: bytes to items, without decoding them."""
+"""`informer._codec.raw_json`: bytes to items, without decoding them."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.codec import metadata, raw_json
-from informer.codec.metadata import Head
-from informer.codec.raw_json import WireError
+from informer._codec import metadata, raw_json
+from informer._codec.metadata import Head
+from informer._codec.raw_json import WireError
 
 # Each stands as `spec` of one object. The second word: does a strict JSON reader refuse the bytes of the whole page for it?
 HOSTILE = {

@@ -30,11 +30,11 @@ from informer import (
     Updated,
     WatchOptions,
 )
-from informer.cache.backoff import Limiter, RetryDelays
-from informer.cache.reflector import Reflector
-from informer.cache.store import Cache
-from informer.health.metrics import Recorder
-from informer.health.status import ConnectionStatus
+from informer._cache.backoff import Limiter, RetryDelays
+from informer._cache.reflector import Reflector
+from informer._cache.store import Cache
+from informer._health.metrics import Recorder
+from informer._health.status import ConnectionStatus
 from tests.support import PODS
 
 NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)

@@ -76,7 +76,7 @@ async def test_handler_and_store_converge_under_random_writes(source: FakeLister
             await asyncio.sleep(randomly.random())
 
     def stored() -> list[KubeObject]:
-        return [KubeObject.parse(one.whole) for one in source.cluster.table(PODS)[0].table.objects.values()]
+        return [KubeObject.parse(one.whole) for one in source.cluster._table(PODS)[0].table.objects.values()]
 
     assert not informer.health.synced
     async with informer:
@@ -407,7 +407,7 @@ async def test_informer_caches_only_its_namespaces(server: FakeApiServer) -> Non
             red.lister.list(namespace="blue")
         with pytest.raises(NotFollowedError):
             red.lister.get("a", namespace="blue")
-        assert sorted(request.path for request in server.lists(PODS)) == [
+        assert sorted(request.path for request in server._list_requests(PODS)) == [
             "/api/v1/namespaces/red/pods",
             "/api/v1/pods",
         ]
@@ -483,7 +483,7 @@ async def test_informer_syncs_whether_or_not_the_server_supports_watchlist(serve
         running_informer(ApiListerWatcher(api, PODS), initial_list="stream") as (informer, _),
     ):
         assert len(informer.lister) == 0
-        assert len(server.lists(PODS)) == (0 if served == "marked" else 1)
+        assert len(server._list_requests(PODS)) == (0 if served == "marked" else 1)
         server.create(PODS, {"metadata": {"name": "a"}})
         await asyncio.sleep(0.1)
         assert names(informer) == ["a"]

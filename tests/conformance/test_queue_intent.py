@@ -366,7 +366,7 @@ async def test_long_resync_delivers_no_outdated_state(
     """When objects change in the middle of a resync, the informer should never deliver an older state of an object
     after a newer one.
     """
-    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
+    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
     for number in range(20):
         source.create(f"p{number:02}")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))
@@ -489,7 +489,7 @@ async def test_object_without_a_key_does_not_block_the_others(server: FakeApiSer
         assert names(informer) == ["a", "c", "e"]
         assert not informer.lister.complete
         assert [text.split("@")[0] for text in delivered] == ["add a", "add c", "add e"]
-        assert (len(server.lists(PODS)), len(server.watches(PODS))) == (1, 1)
+        assert (len(server._list_requests(PODS)), len(server._open_watches(PODS))) == (1, 1)
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ReplaceAtomic (4)", verdict="same")

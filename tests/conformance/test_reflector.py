@@ -19,9 +19,9 @@ from informer import (
     SharedInformer,
     WatchOptions,
 )
-from informer.cache.backoff import RetryDelays
-from informer.client.decoder import ItemDecoder
-from informer.client.list_reader import ListReader
+from informer._cache.backoff import RetryDelays
+from informer._client.decoder import ItemDecoder
+from informer._client.list_reader import ListReader
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Script, Wait
 
@@ -74,7 +74,7 @@ async def test_error_event_without_a_status_restarts_the_watch(server: FakeApiSe
         assert server.open_connections == 0
         assert "ERROR event without a Status" in (informer.health.last_error or "")
         await asyncio.sleep(5)
-        assert len(server.watches(PODS)) == 2
+        assert len(server._open_watches(PODS)) == 2
         assert delivered == []
         assert informer.health.state == "live"
 
@@ -247,7 +247,7 @@ async def test_watch_requests_a_timeout_of_300_to_600_seconds(server: FakeApiSer
         await settle()
     [options] = [options for options, _ in source.calls if isinstance(options, WatchOptions)]
     async with server.api_client() as api, ApiListerWatcher(api, PODS).watch(options):
-        [request] = server.watches(PODS)
+        [request] = server._open_watches(PODS)
     assert request.query["timeoutSeconds"] == str(seconds)
 
 

@@ -21,9 +21,9 @@ from informer import (
     Resource,
     SharedInformer,
 )
-from informer.cache.state import State
-from informer.cache.store import Cache
-from informer.core.objects import make_key
+from informer._cache.state import State
+from informer._cache.store import Cache
+from informer._core.objects import make_key
 from informer.testing import FakeListerWatcher
 
 from .support import NODES, PODS, Scripted, gone, names, page, pod, pods, running_informer, settle

@@ -96,8 +96,8 @@ async def test_failed_watch_resumes_without_duplicates(server: FakeApiServer, tr
         server.create(PODS, {"metadata": {"name": "after"}})
         await asyncio.sleep(1)
         assert [text.split("@")[0] for text in delivered] == ["add before", "add during", "add after"]
-        assert len(server.lists(PODS)) >= lists
-        assert (len(server.lists(PODS)) > 1) == (lists > 1)
+        assert len(server._list_requests(PODS)) >= lists
+        assert (len(server._list_requests(PODS)) > 1) == (lists > 1)
         assert server.open_watches(PODS) == 1
 
 

@@ -124,7 +124,7 @@ def lag_watches(server: FakeApiServer, resource: Resource, seconds: float) -> No
         await send(data)
 
     async def fault(exchange: Any, proceed: Any) -> None:
-        exchange.filters.append(delay)
+        exchange._filters.append(delay)
         await proceed()
 
     server.faults.add(match("watch", resource), fault, times=None)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
 from informer.controller import Condition, Context, Manager
-from informer.controller.writes.noop.merge_patch import is_noop
+from informer.controller._writes.noop.merge_patch import is_noop
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config_map, once, operating, website, writes
 from tests.controller.writes.test_no_write_is_lost import holding_events

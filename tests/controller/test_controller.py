@@ -71,7 +71,7 @@ async def test_reconciles_wait_for_informers_and_handlers_to_sync(
         assert runs == []
         assert "no controller runs yet: configmaps.v1 is not synced: 403" in caplog.text
         server.allow(CONFIG_MAPS)
-        await server.wait_until(lambda: bool(server.watches(CONFIG_MAPS)))
+        await server.wait_until(lambda: bool(server._open_watches(CONFIG_MAPS)))
         await asyncio.sleep(10)
         assert runs == []
         await asyncio.sleep(20)

@@ -16,9 +16,9 @@ from kubernetes_asyncio.client import CoreV1Api
 
 from informer import KubeObject, Lister
 from informer.controller import Backoff, Condition, Context, Manager, NotLeaderError, Singleton
-from informer.controller.run import SEEN_SECONDS
+from informer.controller._run import SEEN_SECONDS
 from informer.testing import FakeApiServer, StatusError, faults, match, run
-from informer.testing.deployment import LEASES, FakeDeployment
+from informer.testing._deployment import LEASES, FakeDeployment
 from tests.controller.operating import CONFIG_MAPS, SECRETS, WEBSITES, website
 
 EXAMPLES = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "0"))

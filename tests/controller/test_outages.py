@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from informer import KubeObject
-from informer.cache.backoff import RetryDelays
+from informer._cache.backoff import RetryDelays
 from informer.controller import Context, Manager
 from informer.testing import FakeApiServer, faults, match
-from informer.testing.deployment import FakeDeployment
+from informer.testing._deployment import FakeDeployment
 from tests.controller.operating import CONFIG_MAPS, LEASES, WEBSITES, website
 
 DOWN = faults.status_answer(503, "ServiceUnavailable", "starting")
@@ -21,7 +21,7 @@ DOWN = faults.status_answer(503, "ServiceUnavailable", "starting")
 @pytest.fixture(autouse=True)
 def _no_jitter(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a hint, informers try again about 2, 5, 11, 24, 50 and 101 s into an outage, and then each minute."""
-    monkeypatch.setattr("informer.cache.reflector.RetryDelays", lambda **_: RetryDelays(rng=lambda: 1.0))
+    monkeypatch.setattr("informer._cache.reflector.RetryDelays", lambda **_: RetryDelays(rng=lambda: 1.0))
 
 
 @pytest.fixture

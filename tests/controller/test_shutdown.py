@@ -119,7 +119,7 @@ async def test_shutdown_succeeds_just_as_the_wait_for_the_caches_times_out(serve
     has_shut_down = asyncio.Event()
 
     def shut_down():
-        controller.shut_down()
+        controller._shut_down()
         has_shut_down.set()
 
     async def reconcile(_obj, context):

@@ -7,7 +7,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions, checks
-from informer.controller import Requeue, RetryError, TerminalError, stuck
+from informer.controller import Requeue, RetryError, TerminalError
+from informer.controller import _stuck as stuck
 from informer.testing import now
 from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import EVENTS, WEBSITES, operating, website

@@ -73,7 +73,7 @@ async def test_object_that_leaves_the_selector_is_left_to_another_installation(s
         await asyncio.sleep(5)
         server.delete(WEBSITES, "w", namespace="a")
         await asyncio.sleep(60)
-    assert (calls, len(server.lists(WEBSITES))) == (["a/deleted"], 1)
+    assert (calls, len(server._list_requests(WEBSITES))) == (["a/deleted"], 1)
 
 
 async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
@@ -86,7 +86,7 @@ async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized
     async with finalizing(server, calls):
         server.delete(WEBSITES, "plain", namespace="a")
         await asyncio.sleep(100)
-        assert (len(server.lists(WEBSITES)), len(server.watches(WEBSITES))) == (2, 1)
+        assert (len(server._list_requests(WEBSITES)), len(server._open_watches(WEBSITES))) == (2, 1)
         label(server, None)
         await asyncio.sleep(100)
         assert (calls, server.open_watches(WEBSITES)) == (["a/plain"], 2)
@@ -208,4 +208,4 @@ async def test_list_without_the_selectors_uses_the_page_size(server: FakeApiServ
         informer = manager.factory.informer(WEBSITES, label_selector="ours")
         manager.controller(informer, Calls()).finalizer(FINALIZER, Calls(), unselected=True)
         await asyncio.sleep(2)
-    assert [request.query["limit"] for request in server.lists(WEBSITES)] == ["7", "7"]
+    assert [request.query["limit"] for request in server._list_requests(WEBSITES)] == ["7", "7"]

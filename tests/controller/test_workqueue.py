@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 
 from eviction import Requeue
-from informer.controller import Backoff, WorkItem, WorkQueue, workqueue
-from informer.core._aio import TimeSlice
+from informer._core._aio import TimeSlice
+from informer.controller import Backoff, WorkItem, WorkQueue
+from informer.controller import _workqueue as workqueue
 
 pytestmark = pytest.mark.coarse_too
 

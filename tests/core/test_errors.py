@@ -1,4 +1,4 @@
-"""`informer.core.errors`: how the API server's errors are classified."""
+"""`informer._core.errors`: how the API server's errors are classified."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from unittest import mock
 
 import pytest
 
-from informer.core import errors
-from informer.core.errors import ApiError
-from informer.core.problems import Problem
+from informer._core import errors
+from informer._core.errors import ApiError
+from informer._core.problems import Problem
 from tests.support import bad, obj
 
 TOO_LARGE = "Too large resource version"

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from informer import KubeObject, Problem, Resource, checks
-from informer.checks.by_name import CheckOption
-from informer.core import fix_commands
+from informer._core import fix_commands
+from informer.checks._by_name import CheckOption
 from tests.core.test_fix_commands import DRAIN, Shell, entry, new_values, shell
 
 __all__ = ["shell"]

@@ -16,12 +16,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from informer import checks
-from informer.core import fix_commands
-from informer.core.objects import KubeObject
-from informer.core.problems import Path as FieldPath
-from informer.core.problems import Problem
-from informer.core.quarantined import QuarantinedObject
-from informer.core.resource import Resource
+from informer._core import fix_commands
+from informer._core.objects import KubeObject
+from informer._core.problems import Path as FieldPath
+from informer._core.problems import Problem
+from informer._core.quarantined import QuarantinedObject
+from informer._core.resource import Resource
 from tests import patches
 from tests.processes import CHILD_SECONDS
 

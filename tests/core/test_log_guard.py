@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from informer import DegradedListerWatcher, Quarantine, SharedInformer, wait_for
-from informer.core.logs import LOGGERS
+from informer._core.logs import LOGGERS
 from informer.testing import FakeApiServer, faults, match
 from tests.core.logging_programs import THEIRS, factory_setting, handled_by, run_troubled_operator
 from tests.observability.test_logging_page import table
@@ -78,7 +78,7 @@ async def test_records_without_a_clash_name_their_logging_call(caplog):
     with patch("logging._logRecordFactory", wraps=logging.LogRecord) as factory:
         await run_troubled_operator()
     assert factory.call_count == len(caplog.records)
-    assert {one.module for one in caplog.records} == {"errors", "failure_log", "quarantine_log", "reporting"}
+    assert {one.module for one in caplog.records} == {"errors", "failure_log", "quarantine_log", "_reporting"}
     for one in caplog.records:
         assert one.lineno in lines_of_calls_with_fields(one.pathname, one.funcName)
 
@@ -88,7 +88,7 @@ async def test_waits_still_tell_their_lines_apart(caplog):
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.create(WIDGETS, {"metadata": {"name": "a"}})
         server.faults.add(match("list"), faults.Answer(503))
-        with factory_setting("failures"), patch.dict("informer.core.logs._last_logged", clear=True):
+        with factory_setting("failures"), patch.dict("informer._core.logs._last_logged", clear=True):
             await wait_for(api, WIDGETS, "a", bool, namespace="default", timeout=60)
     assert [one.funcName for one in caplog.records] == ["failed", "recovered"]
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, InformerFactory, Resource, SharedInformer, checks
-from informer.client.http.api_client import server_of
+from informer._client.http.api_client import server_of
+from informer._core import logs
 from informer.controller import LeaderElector, Manager, TerminalError
-from informer.core import logs
 from informer.testing import FakeApiServer, faults, match
 from tests.clients import open_client
 from tests.controller.managing import managing

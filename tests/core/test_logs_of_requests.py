@@ -13,7 +13,7 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 
 from eviction import Drainer, EvictionThrottle, PodRef, cordon, evict, evict_node
 from informer import InformerFactory
-from informer.core import logs
+from informer._core import logs
 from informer.resources import NODES, PODS
 from informer.testing import VirtualTimeLoop
 from tests.eviction.drains.simulation import Simulation

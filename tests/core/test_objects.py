@@ -1,4 +1,4 @@
-"""`informer.core.objects`: one object as immutable bytes."""
+"""`informer._core.objects`: one object as immutable bytes."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from informer import Metadata
-from informer.client.decoder import ItemDecoder
-from informer.core.objects import KubeObject, ObjectMeta, content_digest, make_key, same_content
-from informer.listerwatcher.protocol import Deleted, Item
+from informer._client.decoder import ItemDecoder
+from informer._core.objects import KubeObject, ObjectMeta, content_digest, make_key, same_content
+from informer._listerwatcher.protocol import Deleted, Item
 from tests.support import WIDGETS
 
 POD = {

@@ -228,7 +228,7 @@ async def test_connect_raises_its_config_error(server, tmp_path, monkeypatch, us
     content = json.loads(path.read_text())
     content["users"][0]["user"] = user
     path.write_text(json.dumps(content))
-    monkeypatch.setattr("informer.client.connection.exec_plugin._run", hang)
+    monkeypatch.setattr("informer._client.connection.exec_plugin._run", hang)
     monkeypatch.setattr("kubernetes_asyncio.config.load_kube_config_from_dict", hang)
 
     async def log_in():

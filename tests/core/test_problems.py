@@ -9,12 +9,12 @@ from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
+from informer._core.errors import ContentNotKeptError, InformerError, QuarantinedError
+from informer._core.objects import KubeObject, ObjectMeta
+from informer._core.problems import Problem, excerpt, path_text
+from informer._core.quarantined import QuarantinedObject
+from informer._core.resource import Resource
 from informer.checks import FieldCheck
-from informer.core.errors import ContentNotKeptError, InformerError, QuarantinedError
-from informer.core.objects import KubeObject, ObjectMeta
-from informer.core.problems import Problem, excerpt, path_text
-from informer.core.quarantined import QuarantinedObject
-from informer.core.resource import Resource
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 SECRETS = Resource.parse("secrets.v1")
@@ -220,7 +220,7 @@ def test_copies_of_a_record_do_not_keep_discarded_json_in_memory():
     """
     bad = entry()
     later = evolve(bad, times_seen=2)
-    bad.content.raw = None
+    bad._kept_content.raw = None
     with pytest.raises(ContentNotKeptError):
         later.to_dict()
 
@@ -237,7 +237,7 @@ def test_repr_of_an_invalid_object_shows_no_field_values():
         repr(bad)
         == "QuarantinedObject(nodepools.v1beta1.hypershift.openshift.io 'clusters/pool-a', 1 problems, terminating)"
     )
-    assert "planted" not in repr(bad.content)
+    assert "planted" not in repr(bad._kept_content)
 
 
 @pytest.mark.parametrize(
@@ -290,7 +290,10 @@ def test_values_of_an_invalid_secret_are_neither_kept_nor_shown():
         bad.to_dict()
     shown = [repr(bad), str(bad), bad.summary, str(caught.value), str(QuarantinedError(bad)), *bad.fix_commands()]
     shown += [str(getattr(bad, a.name)) for a in bad.__attrs_attrs__]
-    shown += [str(evolve(bad, raw=raw).content.raw), str(evolve(bad, metadata=KubeObject.parse(raw).metadata).metadata)]
+    shown += [
+        str(evolve(bad, raw=raw)._kept_content.raw),
+        str(evolve(bad, metadata=KubeObject.parse(raw).metadata).metadata),
+    ]
     assert not [text for text in shown if planted in text]
 
 

@@ -1,4 +1,4 @@
-"""`informer.core.resource`: names of resources and the paths that follow from them."""
+"""`informer._core.resource`: names of resources and the paths that follow from them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.core.resource import Resource, require_namespace
+from informer._core.resource import Resource, require_namespace
 
 PARSED = [
     ("pods.v1", Resource("", "v1", "pods"), "/api/v1/pods"),

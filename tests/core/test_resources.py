@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from informer import InformerFactory, Resource, resources
-from informer.core.resource import built_in_kind
+from informer._core.resource import built_in_kind
 from informer.testing import FakeApiServer
 from tests.docs.pages import page, tables
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.core.selectors import compile_field_selector, compile_label_selector
+from informer._core.selectors import compile_field_selector, compile_label_selector
 
 LABELS = {"app": "web", "tier": "", "example.test/zone": "a", "replicas": "12", "in": "x"}
 

@@ -1,4 +1,4 @@
-"""`informer.core.tasks`: the library behaves the same under any task factory."""
+"""`informer._core.tasks`: the library behaves the same under any task factory."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from informer import InformerFactory, KubeObject
+from informer._core.tasks import QuietTask, TaskGroup, create_task
 from informer.controller import Context, LeaderElector
-from informer.core.tasks import QuietTask, TaskGroup, create_task
 from informer.testing import FakeApiServer
 from informer.testing.faults import NoAnswer, match
 from tests.controller.operating import EVENTS, LEASES, WEBSITES, operating, website

@@ -6,9 +6,9 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from informer.core.objects import KubeObject
-from informer.core.resource import Resource
-from informer.listerwatcher.protocol import Item, ListOptions, Page, WatchOptions
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer._listerwatcher.protocol import Item, ListOptions, Page, WatchOptions
 from tests.support import WIDGETS
 
 

@@ -8,11 +8,11 @@ import pytest
 from attrs import frozen
 
 from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quarantine, WatchOptions, checks, scan
-from informer.core.errors import AnswerTooLargeError
-from informer.degraded.quarantine_log import QuarantineLog
-from informer.degraded.validator import Validator
-from informer.listerwatcher import activity
-from informer.models.reader import Reader
+from informer._core.errors import AnswerTooLargeError
+from informer._degraded.quarantine_log import QuarantineLog
+from informer._degraded.validator import Validator
+from informer._listerwatcher import activity
+from informer._models.reader import Reader
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
 
 CHECKS = [checks.duration("spec.drainTimeout")]
@@ -36,7 +36,7 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
     """
     quarantine = Quarantine(max_bytes=0)
     await listed(bad("a"), quarantine=quarantine)
-    assert quarantine["team-a/a"].content.raw is None
+    assert quarantine["team-a/a"]._kept_content.raw is None
     assert repr(quarantine) == f"<Quarantine of {WIDGETS}: 1 objects>"
 
 
@@ -45,20 +45,20 @@ async def test_error_says_that_all_objects_of_a_resource_are_invalid():
     resource that says "all 2 objects".
     """
     quarantine = Quarantine()
-    quarantine.claim(WIDGETS)
+    quarantine._claim(WIDGETS)
     for name in "ab":
-        quarantine.record(bad(name), [Problem((), "", "invalid")])
-    quarantine.note_good(any_good=False)
-    assert "all 2 objects" in str(quarantine.failure)
+        quarantine._record(bad(name), [Problem((), "", "invalid")])
+    quarantine._note_good(any_good=False)
+    assert "all 2 objects" in str(quarantine._failure)
 
 
 async def test_quarantine_recognizes_only_the_same_version_of_an_object():
-    """When an object has been quarantined as invalid, looking it up with `Quarantine.known_bad` should return the
+    """When an object has been quarantined as invalid, looking it up with `Quarantine._known_bad` should return the
     recorded failure if the object is unchanged, and None if it has a new resourceVersion.
     """
     quarantine = (await listed(bad("a"))).quarantine
-    assert quarantine.known_bad(bad("a")) is quarantine["team-a/a"]
-    assert quarantine.known_bad(bad("a", "2")) is None
+    assert quarantine._known_bad(bad("a")) is quarantine["team-a/a"]
+    assert quarantine._known_bad(bad("a", "2")) is None
 
 
 async def test_list_with_a_callback_streams_all_items_and_returns_an_empty_page():
@@ -111,7 +111,7 @@ async def test_fix_command_is_logged_only_if_the_whole_line_fits(caplog, monkeyp
     await listed(bad("a"))
     exact = len(caplog.messages[0]) - len(". ")
     for limit in (exact, exact - 1):
-        monkeypatch.setattr("informer.degraded.quarantine_log._LINE", limit)
+        monkeypatch.setattr("informer._degraded.quarantine_log._LINE", limit)
         await listed(bad("a"))
     assert ["kubectl patch" in message for message in caplog.messages] == [True, True, False]
 
@@ -216,18 +216,18 @@ async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(ca
     ("error", "cause"), [(asyncio.CancelledError, "were cancelled from outside"), (RuntimeError, "have failed")]
 )
 async def test_stopped_reminder_task_is_reported_with_its_cause(error, cause):
-    """When the background task that periodically logs invalid objects dies, `Quarantine.failure` should say whether the
+    """When the background task that periodically logs invalid objects dies, `Quarantine._failure` should say whether the
     task was cancelled or raised an exception.
     """
 
     class Interrupted(Quarantine):
-        async def remind(self):
+        async def _remind(self):
             raise error
 
     wrapper = DegradedListerWatcher(Scripted(), checks=CHECKS, quarantine=Interrupted())
     async with wrapper.watch(WatchOptions(resource_version="1")):
         await asyncio.sleep(1)
-    assert str(wrapper.quarantine.failure).endswith(cause)
+    assert str(wrapper.quarantine._failure).endswith(cause)
 
 
 async def test_discarded_list_does_not_change_which_check_is_blamed():
@@ -238,6 +238,6 @@ async def test_discarded_list_does_not_change_which_check_is_blamed():
     with activity.version_only():
         await wrapper.list(ListOptions())
     for name in "ab":
-        wrapper.quarantine.record(widget(name), [Problem((), "", "malformed")])
-    wrapper.quarantine.note_good(any_good=False)
-    assert str(wrapper.quarantine.failure).endswith("nothing can read their bytes")
+        wrapper.quarantine._record(widget(name), [Problem((), "", "malformed")])
+    wrapper.quarantine._note_good(any_good=False)
+    assert str(wrapper.quarantine._failure).endswith("nothing can read their bytes")

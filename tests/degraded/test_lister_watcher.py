@@ -11,13 +11,13 @@ import pytest
 from attrs import evolve, frozen
 
 from informer import checks
-from informer.core.errors import ApiError, TooManyBadObjectsError
-from informer.core.objects import KubeObject
-from informer.core.problems import Problem
-from informer.core.resource import Resource
-from informer.degraded.lister_watcher import DegradedListerWatcher
-from informer.degraded.quarantine import Quarantine, Transition
-from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
+from informer._core.errors import ApiError, TooManyBadObjectsError
+from informer._core.objects import KubeObject
+from informer._core.problems import Problem
+from informer._core.resource import Resource
+from informer._degraded.lister_watcher import DegradedListerWatcher
+from informer._degraded.quarantine import Quarantine, Transition
+from informer._listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import FakeListerWatcher
 from tests import patches
 from tests.degraded.support import WIDGETS, Scripted, bad, receive, widget
@@ -639,11 +639,11 @@ async def test_too_many_invalid_objects_fail_a_list_but_not_a_watch():
         await source.list(ListOptions(continue_token="t1"))
     assert (caught.value.count, caught.value.limit) == (2, 1)
     await source.list(FIRST)
-    assert not isinstance(quarantine.failure, TooManyBadObjectsError)
+    assert not isinstance(quarantine._failure, TooManyBadObjectsError)
     await receive(source)
-    assert isinstance(quarantine.failure, TooManyBadObjectsError)
+    assert isinstance(quarantine._failure, TooManyBadObjectsError)
     await source.list(FIRST)
-    assert not isinstance(quarantine.failure, TooManyBadObjectsError)
+    assert not isinstance(quarantine._failure, TooManyBadObjectsError)
 
 
 async def test_too_many_invalid_objects_fail_a_streaming_list():
@@ -675,8 +675,8 @@ async def test_slow_page_yields_to_the_event_loop(monkeypatch):
 
     clock = [0.0]
     monkeypatch.setattr(
-        "informer.listerwatcher.paging.TimeSlice",
-        functools.partial(__import__("informer.core._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
+        "informer._listerwatcher.paging.TimeSlice",
+        functools.partial(__import__("informer._core._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
     )
     task = asyncio.create_task(other())
     await asyncio.sleep(0)

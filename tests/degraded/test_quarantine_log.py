@@ -8,10 +8,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from informer.core.objects import ObjectMeta
-from informer.core.problems import Problem
-from informer.core.quarantined import QuarantinedObject
-from informer.degraded.quarantine_log import QuarantineLog
+from informer._core.objects import ObjectMeta
+from informer._core.problems import Problem
+from informer._core.quarantined import QuarantinedObject
+from informer._degraded.quarantine_log import QuarantineLog
 from tests.support import WIDGETS
 
 KEYS = st.sampled_from([f"k{n}" for n in range(8)])

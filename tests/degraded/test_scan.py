@@ -3,9 +3,9 @@ from __future__ import annotations
 import pytest
 
 from informer import checks
-from informer.core.errors import AnswerTooLargeError, ApiError
-from informer.degraded import DegradedListerWatcher, ScanReport, scan
-from informer.listerwatcher.protocol import Page
+from informer._core.errors import AnswerTooLargeError, ApiError
+from informer._degraded import DegradedListerWatcher, ScanReport, scan
+from informer._listerwatcher.protocol import Page
 from informer.testing import FakeListerWatcher
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
 

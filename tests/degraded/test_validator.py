@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from informer import checks
+from informer._core.objects import KubeObject
+from informer._core.problems import Problem
+from informer._core.resource import Resource
+from informer._degraded.lister_watcher import DegradedListerWatcher
+from informer._degraded.validator import Validator
+from informer._listerwatcher.protocol import ListOptions
 from informer.checks import FieldCheck
-from informer.core.objects import KubeObject
-from informer.core.problems import Problem
-from informer.core.resource import Resource
-from informer.degraded.lister_watcher import DegradedListerWatcher
-from informer.degraded.validator import Validator
-from informer.listerwatcher.protocol import ListOptions
 from tests.degraded.support import Scripted, bad, widget
 
 BAD = KubeObject.parse(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":"1","size":"1K","count":"x"}}')

@@ -10,9 +10,9 @@ import tracemalloc
 
 import pytest
 
-from informer.diagnosis import decoders
-from informer.diagnosis.clues import Clues
-from informer.diagnosis.log import MAX_ERRORS, MAX_LINE, Log
+from informer._diagnosis import decoders
+from informer._diagnosis.clues import Clues
+from informer._diagnosis.log import MAX_ERRORS, MAX_LINE, Log
 
 LIST = "failed to list *v1.Shop: "
 SHOP = {"kind": "Shop", "version": "v1"}

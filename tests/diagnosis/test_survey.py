@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, Resource
-from informer.core.problems import Path
-from informer.diagnosis import decoders
-from informer.diagnosis.evidence import About
-from informer.diagnosis.survey import Survey, diagnose
+from informer._core.problems import Path
+from informer._diagnosis import decoders
+from informer._diagnosis.evidence import About
+from informer._diagnosis.survey import Survey, diagnose
 from informer.testing import FakeApiServer
 from tests.docs.pages import ROOT
 

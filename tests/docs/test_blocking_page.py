@@ -174,4 +174,4 @@ def test_wsgi_application_responds_from_the_cache(server, client, monkeypatch):
     names = program("blocking", "application")
     names["post_worker_init"](None)
     assert names["application"]({}, lambda *_: None) == [b"shop\n"]
-    assert len(server.lists(NAMESPACES)) == 1
+    assert len(server._list_requests(NAMESPACES)) == 1

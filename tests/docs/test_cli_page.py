@@ -15,8 +15,8 @@ import pytest
 import yaml
 from attrs import frozen
 
-from informer.cli.main import execute
-from informer.cli.parser import parse
+from informer._cli.main import execute
+from informer._cli.parser import parse
 from informer.testing import FakeApiServer
 from informer.testing.eviction import NODES
 from tests.cli.conftest import CRDS, NODEPOOLS, nodepools_crd

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from informer import Resource
-from informer.diagnosis.log import MAX_ERRORS
+from informer._diagnosis.log import MAX_ERRORS
 from tests.docs.pages import ROOT, blocks, page, tables
 from tests.docs.test_cli_page import Shell, members, shell
 
@@ -35,9 +35,9 @@ async def test_commands_print_the_documented_output(shell: Shell) -> None:
 
 def test_quoted_output_exists_in_the_source() -> None:
     """When docs/diagnosis.md quotes a CLI message in its section "When nothing is found", that message should appear
-    verbatim in informer/cli/scan_error.py.
+    verbatim in informer/_cli/scan_error.py.
     """
-    source = (ROOT / "informer" / "cli" / "scan_error.py").read_text()
+    source = (ROOT / "informer" / "_cli" / "scan_error.py").read_text()
     assert [
         row[0] for row in tables(page("diagnosis"))["When nothing is found"] if row[0].strip("`") not in source
     ] == []

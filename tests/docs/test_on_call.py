@@ -73,7 +73,7 @@ def test_documented_log_limit_matches_the_code() -> None:
     """When docs/on-call.md says how many invalid objects are logged individually, the number should equal
     `quarantine_log.LINES`.
     """
-    from informer.degraded.quarantine_log import LINES
+    from informer._degraded.quarantine_log import LINES
 
     assert f"More than {LINES} objects are invalid" in page("on-call")
 

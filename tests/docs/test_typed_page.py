@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from informer import InformerFactory
-from informer.models.reader import UnfitError
+from informer._models.reader import UnfitError
 from informer.testing import FakeApiServer
 from tests.controller.operating import WEBSITES
 from tests.docs.pages import page

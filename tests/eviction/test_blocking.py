@@ -106,7 +106,7 @@ def test_arguments_are_forwarded(client, monkeypatch):
     async def report(_api, _nodes, **arguments):
         return arguments
 
-    monkeypatch.setattr("eviction.drains.drain.drain", report)
+    monkeypatch.setattr("eviction._drains.drain.drain", report)
     assert blocking.drain(client, "one", **options) == options
 
 

@@ -128,7 +128,7 @@ def slow_responses(seconds):
             await asyncio.sleep(seconds)
             await send(data)
 
-        exchange.filters.append(later)
+        exchange._filters.append(later)
         await proceed()
 
     return fault

@@ -29,7 +29,7 @@ def needs_all_pods(healthy: int = 2) -> dict[str, Any]:
 
 
 def respond(world: IndexHarness, ref: PodRef, refusal: Refusal | None) -> None:
-    world.index.learn_answer(ref, refusal, since=world.throttle.mark())
+    world.index._learn_answer(ref, refusal, since=world.throttle.mark())
 
 
 def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
@@ -64,7 +64,7 @@ def test_retry_waits_five_seconds_if_it_is_another_pods_turn(world) -> None:
     world.block("n2", SECOND)
     world.clock.advance(35)
     assert (tried(world, FIRST), tried(world, SECOND)) == ([], [SECOND])
-    assert world.index.recheck_in([FIRST]) == 1
+    assert world.index._recheck_in([FIRST]) == 1
     world.clock.advance(1)
     assert tried(world, FIRST) == [FIRST]
 
@@ -78,7 +78,7 @@ def test_retry_timer_starts_when_the_pdb_begins_to_block(allowed_before, expecte
     world.index.set(budget(allowed=allowed_before))
     world.clock.advance(10)
     world.index.set(budget())
-    assert world.index.recheck_in([FIRST, pod("free", {})]) == expected
+    assert world.index._recheck_in([FIRST, pod("free", {})]) == expected
 
 
 @pytest.mark.parametrize(("refusal", "expected"), [(BLOCKED, [SECOND]), (TIMED_OUT, [FIRST, SECOND])])
@@ -118,7 +118,7 @@ def test_eviction_is_retried_sooner_once_a_blocked_pod_completes(world, rejected
     """
     respond(world, rejected, BLOCKED)
     world.block("n1", waiting)
-    world.index.release_finished("n1", [current])
+    world.index._release_finished("n1", [current])
     assert world.throttle.peek("n1").retry_in == retry_in
 
 

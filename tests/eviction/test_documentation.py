@@ -15,7 +15,7 @@ def test_module_doctests_pass(name: str, monkeypatch: pytest.MonkeyPatch) -> Non
     """When the example in a module's docstring is run, it should do what it shows."""
     # The example prints a delay, which a pause of the process would shorten on the default clock.
     monkeypatch.setitem(eviction.PassResults.__init__.__kwdefaults__, "clock", lambda: 0.0)
-    result = doctest.testmod(importlib.import_module(f"eviction.decide.{name}"))
+    result = doctest.testmod(importlib.import_module(f"eviction._decide.{name}"))
     assert result.attempted >= 3
     assert result.failed == 0
 

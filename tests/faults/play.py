@@ -34,10 +34,10 @@ from informer import (
     Transition,
 )
 from informer.testing import End, FakeApiServer, RecordedRequest, faults, match
-from informer.testing.apiserver import lists
-from informer.testing.apiserver.exchange import Send
-from informer.testing.apiserver.history import History, Key, Stored
-from informer.testing.apiserver.objects import Served
+from informer.testing._apiserver import lists
+from informer.testing._apiserver.exchange import Send
+from informer.testing._apiserver.history import History, Key, Stored
+from informer.testing._apiserver.objects import Served
 from informer.testing.faults import Exchange, Fault, Proceed
 from tests.logs import keeping
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
@@ -86,7 +86,7 @@ async def shrug(exchange: Exchange, _proceed: Proceed) -> None:
 
 async def bookmark_before_mark(exchange: Exchange, proceed: Proceed) -> None:
     """An ordinary bookmark in the middle of a streaming list."""
-    if exchange.request.flag("sendInitialEvents"):
+    if exchange.request._flag("sendInitialEvents"):
         await faults.Inject(_bookmark("1"), after_lines=1)(exchange, proceed)
     else:
         await proceed()
@@ -106,7 +106,7 @@ async def late_mark(exchange: Exchange, proceed: Proceed) -> None:
             held = False
             await send(_bookmark(version[1].decode(), marked=True))
 
-    exchange.filters.append(hold)
+    exchange._filters.append(hold)
     await proceed()
 
 
@@ -248,7 +248,7 @@ class Lag:
 
     def note(self, server: FakeApiServer) -> None:
         """The server has changed, perhaps back to an earlier version."""
-        served, history = server.table(WIDGETS)
+        served, history = server._table(WIDGETS)
         self.past = {version: objects for version, objects in self.past.items() if version < history.version}
         self.past[history.version] = dict(served.table.objects)
 
@@ -346,14 +346,14 @@ class Play:
         self._look()
 
     def _stored(self, name: str) -> Any:
-        return self.server.table(WIDGETS)[0].table.objects.get((NAMESPACE, name))
+        return self.server._table(WIDGETS)[0].table.objects.get((NAMESPACE, name))
 
     def _uid(self, name: str) -> str | None:
         stored = self._stored(name) if self._serving else None
         return None if stored is None else stored.metadata["uid"]
 
     def _look(self) -> None:
-        stored = self.server.table(WIDGETS)[0].table.objects.values() if self._serving else ()
+        stored = self.server._table(WIDGETS)[0].table.objects.values() if self._serving else ()
         present = frozenset(one.metadata["uid"] for one in stored)
         self.departures.update(self._present - present)
         self._present = present
@@ -370,7 +370,7 @@ class Play:
             self.blind = True
             self._conversions += 1
             text = b'"converted":%d,"timeout":' % self._conversions
-            objects = self.server.table(WIDGETS)[0].table.objects
+            objects = self.server._table(WIDGETS)[0].table.objects
             for key, one in objects.items():
                 item, whole = (re.sub(rb'("converted":[0-9]+,)?"timeout":', text, raw) for raw in (one.item, one.whole))
                 objects[key] = Stored(key, one.version, item, whole)
@@ -448,7 +448,7 @@ class Play:
 
     async def restore(self, back: int) -> None:
         """From a backup that is so many writes old."""
-        _, history = self.server.table(WIDGETS) if self._serving else (None, None)
+        _, history = self.server._table(WIDGETS) if self._serving else (None, None)
         if history is not None:
             self.restored = True
             self.server.restore(str(max(history.compacted, history.version - back)))
@@ -468,8 +468,8 @@ class Play:
             await FAULTS["400" if self._expiry == "400" else "200 empty"](exchange, proceed)
 
         def too_old(request: RecordedRequest) -> bool:
-            odd = self._expiry in ("silent", "400") and self._serving and not request.flag("sendInitialEvents")
-            _, history = self.server.table(WIDGETS) if odd else (None, None)
+            odd = self._expiry in ("silent", "400") and self._serving and not request._flag("sendInitialEvents")
+            _, history = self.server._table(WIDGETS) if odd else (None, None)
             return history is not None and 0 < int(request.query["resourceVersion"] or 0) < history.compacted
 
         self.server.faults.clear()
@@ -558,7 +558,7 @@ class Play:
         missed the writes between, and nothing tells it. As long as its version lies ahead of the server's it must find out,
         if it can know that this server sends bookmarks.
         """
-        reflector, cache = self.informer.scopes[""].reflector, self.informer.scopes[""].cache
+        reflector, cache = self.informer._scopes[""].reflector, self.informer._scopes[""].cache
         assert reflector is not None
         ahead = cache.synced and int(cache.version or 0) > int(self.server.resource_version)
         return self.restored and not (ahead and reflector._state.restore_check.sends_bookmarks)
@@ -576,7 +576,7 @@ class Play:
         good: dict[str, bytes] = {}
         bad: set[str] = set()
         nameless = 0
-        for (namespace, name), stored in self.server.table(WIDGETS)[0].table.objects.items():
+        for (namespace, name), stored in self.server._table(WIDGETS)[0].table.objects.items():
             key, spec = f"{namespace}/{name}", stored.tree["spec"]
             if "name" not in stored.metadata:
                 nameless += 1
@@ -632,7 +632,7 @@ class Play:
         allowed = 1 + handlers + resync + self.mode.degraded
         assert len(ours) <= allowed, ours
         assert self.server.open_connections <= 2, "connections were left open"
-        cache = self.informer.scopes[""].cache
+        cache = self.informer._scopes[""].cache
         assert not cache._waiting
         assert not cache._version_waits
         assert len(cache.handlers.registered) == len(cache.handlers._queues) == handlers
@@ -665,7 +665,7 @@ async def playing(mode: Mode) -> AsyncIterator[Play]:
     """A running informer with one plain handler, on a server with two objects. Everything is closed and gone afterwards."""
     random.seed(7)
     async with AsyncExitStack() as stack:
-        stack.enter_context(mock.patch("informer.cache.pagination.PAGE_SIZE", mode.page_size))
+        stack.enter_context(mock.patch("informer._cache.pagination.PAGE_SIZE", mode.page_size))
         stack.enter_context(keeping("informer"))
         complaints = stack.enter_context(keeping("asyncio"))
         server = await stack.enter_async_context(FakeApiServer())
@@ -682,7 +682,7 @@ async def playing(mode: Mode) -> AsyncIterator[Play]:
             informer = SharedInformer(source, options=options)
             play = Play(mode, server, informer, source)
             if mode.lagging:
-                stack.enter_context(mock.patch("informer.testing.apiserver.lists.snapshot", play.lag))
+                stack.enter_context(mock.patch("informer.testing._apiserver.lists.snapshot", play.lag))
             play._expire_oddly()
             play.free.set()
             if isinstance(source, DegradedListerWatcher):

@@ -20,8 +20,8 @@ from hypothesis import strategies as st
 
 from informer import ApiListerWatcher, InformerOptions, KubeObject, SharedInformer
 from informer.testing import End, FakeApiServer, faults
+from informer.testing._virtual import run
 from informer.testing.faults import Exchange, Fault, Proceed, Wait
-from informer.testing.virtual import run
 from tests.logs import keeping
 from tests.support import WIDGETS
 
@@ -215,13 +215,13 @@ class World:
         return {"metadata": {"name": name, "namespace": "default"}, "spec": {"n": self.writes}}
 
     def stored(self, name: str) -> bool:
-        return ("default", name) in self.server.table(WIDGETS)[0].table.objects
+        return ("default", name) in self.server._table(WIDGETS)[0].table.objects
 
     @property
     def in_step(self) -> bool:
         if not self.informer.health.synced:
             return False
-        objects = self.server.table(WIDGETS)[0].table.objects
+        objects = self.server._table(WIDGETS)[0].table.objects
         there = {f"{namespace}/{name}": str(one.version) for (namespace, name), one in objects.items()}
         return there == {one.key: one.resource_version for one in self.informer.lister.list()}
 
@@ -352,7 +352,7 @@ async def test_rejected_watches_fall_back_to_periodic_lists(status: int) -> None
                 assert f"default/{name}" in {one.key for one in informer.lister.list()}
                 assert informer.health.state == "failing"
                 assert f"{status} No" in (informer.health.last_error or "")
-            assert len(server.lists()) <= 8
+            assert len(server._list_requests()) <= 8
             server.faults.clear()
             await asyncio.sleep(70)
             assert informer.health.state == "live"

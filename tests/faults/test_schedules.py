@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, example, given, settings
 from hypothesis import strategies as st
 
-from informer.testing.virtual import run
+from informer.testing._virtual import run
 
 from .play import FAULTS, POISON, Mode, Play, Step, opened, playing, script
 

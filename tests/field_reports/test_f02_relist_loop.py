@@ -56,9 +56,9 @@ async def test_reconnects_cause_no_relist_or_memory_growth(world: World) -> None
     with tracing(), keeping("informer") as log:
         async with world.follow(quarantine=Quarantine(remind_every=REMIND_EVERY)) as follower:
             assert len(log) == BAD
-            assert len(world.server.lists()) == 1
+            assert len(world.server._list_requests()) == 1
             for number in range(1, ROUNDS + 1):
-                await world.server.wait_until(lambda: bool(world.server.watches()))
+                await world.server.wait_until(lambda: bool(world.server._open_watches()))
                 assert len(follower.quarantine) == (BAD if number <= ROUNDS // 2 + 1 else BAD - 5)
                 if number == ROUNDS // 2 + 1:
                     begin = world.now
@@ -67,8 +67,8 @@ async def test_reconnects_cause_no_relist_or_memory_growth(world: World) -> None
                         assert follower.calls[-1] == f"add bad-{i}"
                         assert len(follower.quarantine) == BAD - 1 - i
                 # The test must not keep what would count as growth: what was asked and said is counted and dropped.
-                versions += [one.query["resourceVersion"] for one in world.server.watches()]
-                assert number == 1 or not world.server.lists()
+                versions += [one.query["resourceVersion"] for one in world.server._open_watches()]
+                assert number == 1 or not world.server._list_requests()
                 said.update(vars(record)["object_name"] for record in log if record.levelno == logging.ERROR)
                 assert all(len(record.getMessage()) < 4096 for record in log)
                 world.server.requests.clear()

@@ -84,7 +84,7 @@ async def test_cache_is_kept_during_a_conversion_webhook_outage(world: World) ->
     jitter = [gap / (0.8 * 2**step) for step, gap in enumerate(gaps)]
     assert max(jitter) - min(jitter) > 0.1
     # It is asked for in the same format as ever.
-    assert {request.headers["accept"] for request in world.server.lists(WIDGETS)} == {"application/json"}
+    assert {request.headers["accept"] for request in world.server._list_requests(WIDGETS)} == {"application/json"}
     assert {request.path for request in world.server.requests} == {
         "/apis/example.test/v1/widgets",
         "/apis/example.test/v1/gadgets",

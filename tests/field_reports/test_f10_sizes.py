@@ -6,7 +6,7 @@ import inspect
 import tracemalloc
 
 from informer import ApiListerWatcher
-from informer.client.http.body import Lines
+from informer._client.http.body import Lines
 from informer.testing.faults import End, Exchange, Proceed, Wait
 
 from .world import SILENT, World, list_json, watch_line, widget_json

@@ -64,7 +64,7 @@ async def test_repeated_410_relists_with_backoff(world: World, shape: str) -> No
         assert 3 <= len(lists) <= 8
         gaps = [later - earlier for earlier, later in itertools.pairwise(lists)]
         assert gaps[-1] > gaps[1]
-        queries = [one.query.get("resourceVersion", "") for one in world.server.lists()]
+        queries = [one.query.get("resourceVersion", "") for one in world.server._list_requests()]
         assert queries == [""] * len(lists)
         assert follower.calls == ["add a"]
         assert follower.store == ["a"]

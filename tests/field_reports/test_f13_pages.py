@@ -60,5 +60,7 @@ async def test_second_expiry_falls_back_to_an_unpaginated_list(world: World) -> 
         assert follower.store == ["a", "e"]
         assert world.asked()[-2:] == ["LIST rv=", "WATCH rv=780"]
         assert len(world.times("list")) == 7
-        assert all("resourceVersion" not in one.query for one in world.server.lists() if "continue" in one.query)
+        assert all(
+            "resourceVersion" not in one.query for one in world.server._list_requests() if "continue" in one.query
+        )
         assert not follower.quarantine

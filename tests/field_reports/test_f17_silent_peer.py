@@ -56,7 +56,7 @@ async def test_overdue_watch_is_an_error(world: World) -> None:
     server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL), times=None)
     async with world.follow() as follower:
         await world.until(1)
-        due = world.times("watch")[0] + float(server.watches()[0].query["timeoutSeconds"])
+        due = world.times("watch")[0] + float(server._open_watches()[0].query["timeoutSeconds"])
         await world.until(due + 45)
         assert follower.informer.health.last_error is None
         await world.until(due + 57)  # 15 s overdue, then a last connection of 5 s, and 30 s of grace
@@ -82,7 +82,7 @@ async def test_watch_timeouts_are_randomized(world: World) -> None:
     world.server.watch_rules.bookmark_period = 60
     async with world.follow():
         await world.until(7200)
-        limits = [int(one.query["timeoutSeconds"]) for one in world.server.watches()]
+        limits = [int(one.query["timeoutSeconds"]) for one in world.server._open_watches()]
         assert len(limits) >= 12
         assert all(300 <= limit <= 600 for limit in limits)
         assert len(set(limits)) > len(limits) / 2

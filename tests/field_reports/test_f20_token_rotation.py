@@ -85,15 +85,15 @@ async def test_next_watch_uses_the_rotated_token(
         assert follower.store == ["a", "b"]  # the open watch was not asked again
         server.end_watches()
         await asyncio.sleep(10)
-        refused = [one for one in server.watches() if one.status == 401]
+        refused = [one for one in server._open_watches() if one.status == 401]
         assert len(refused) == (1 if age < 60 else 0)
-        assert server.watches()[-1].status == 200
+        assert server._open_watches()[-1].status == 200
         assert world.asked()[2:] == [f"WATCH rv={last}"] * (2 if age < 60 else 1)
         server.create(WIDGETS, widget_json("c", ""))
         await asyncio.sleep(1)
         assert follower.calls == ["add a", "add b", "add c"]
         assert follower.informer.health.state == "live"
-        assert len(server.lists()) == 1
+        assert len(server._list_requests()) == 1
     assert_no_token_in(caplog)
 
 
@@ -126,7 +126,7 @@ async def test_persistent_401_backs_off_and_keeps_the_cache(
         file.swap(T3)
         await asyncio.sleep(61)
         assert follower.informer.health.state == "live"
-        assert len(server.lists()) == 1
+        assert len(server._list_requests()) == 1
     assert_no_token_in(caplog)
 
 

@@ -17,8 +17,8 @@ from prometheus_client import CollectorRegistry
 
 from informer import Added, Change, DegradedListerWatcher, InformerOptions, KubeObject, SharedInformer, Updated
 from informer.testing import FakeListerWatcher
+from informer.testing._virtual import VirtualTimeLoop, run
 from informer.testing.faults import End, Wait
-from informer.testing.virtual import VirtualTimeLoop, run
 from tests.logs import keeping
 
 from .world import SILENT, WIDGETS, Follower, World, decode_widget, list_json, watch_line, widget_json

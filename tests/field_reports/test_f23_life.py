@@ -43,7 +43,7 @@ async def test_informer_recovers_from_a_long_outage(world: World, synced: bool) 
         assert sorted(follower.calls) == ["add a", "add b"]
         assert follower.informer.health.state == "live"
         assert follower.informer.health.consecutive_failures == 0
-        assert len(server.lists()) == 1
+        assert len(server._list_requests()) == 1
 
 
 async def test_second_start_raises_and_starts_nothing(world: World) -> None:
@@ -70,7 +70,7 @@ async def test_second_start_raises_and_starts_nothing(world: World) -> None:
         server.create(WIDGETS, widget_json("b", ""))
         await world.until(20)
         assert follower.calls == ["add a", "add b"]
-        assert len(server.lists()) == len(server.watches()) == 1
+        assert len(server._list_requests()) == len(server._open_watches()) == 1
         assert server.open_watches() == 1
         assert server.open_connections == 1
         assert follower.informer.health.state == "live"

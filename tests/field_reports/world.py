@@ -30,8 +30,8 @@ from informer import (
     checks,
 )
 from informer.testing import FakeApiServer, RecordedRequest, faults, match
+from informer.testing._virtual import START
 from informer.testing.faults import End, Fault, Script
-from informer.testing.virtual import START
 from tests.logs import Log
 from tests.support import WIDGETS
 
@@ -227,11 +227,11 @@ class World:
 
     def asked(self, resource: Resource | None = WIDGETS) -> list[str]:
         """Every request in order: LIST or WATCH and what tells one from the other; an absent version is left out."""
-        return [_tell(one) for one in self.server.requests if resource is None or one.asks_for(resource)]
+        return [_tell(one) for one in self.server.requests if resource is None or one._asks_for(resource)]
 
     def times(self, verb: str, resource: Resource = WIDGETS) -> list[float]:
         """When the requests came, from the start of the test."""
-        found = self.server.lists(resource) if verb == "list" else self.server.watches(resource)
+        found = self.server._list_requests(resource) if verb == "list" else self.server._open_watches(resource)
         return [one.time - START for one in found]
 
     @property

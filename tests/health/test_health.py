@@ -7,7 +7,7 @@ import pytest
 from attrs.exceptions import FrozenInstanceError
 
 from informer import ApiError, DegradedListerWatcher, Quarantine, Resource, SharedInformer
-from informer.health.status import ConnectionStatus, state_of
+from informer._health.status import ConnectionStatus, state_of
 from informer.testing import FakeListerWatcher
 from tests.support import TIMEOUT_CHECK, degraded, source
 

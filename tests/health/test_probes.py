@@ -8,7 +8,7 @@ import pytest
 from attrs import frozen
 
 from informer import ApiError, DegradedListerWatcher, Health, Resource, SharedInformer, checks, liveness, readiness
-from informer.health.status import State
+from informer._health.status import State
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 

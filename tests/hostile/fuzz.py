@@ -11,14 +11,14 @@ import sys
 import atheris
 
 with atheris.instrument_imports(include=["informer"]):
-    from informer.client.lister_watcher import ApiListerWatcher
-    from informer.codec import brackets, raw_json
-    from informer.core.errors import ApiError
-    from informer.core.fix_commands import pointer
-    from informer.core.problems import excerpt
-    from informer.listerwatcher.protocol import ListOptions, WatchOptions
+    from informer._client.lister_watcher import ApiListerWatcher
+    from informer._codec import brackets, raw_json
+    from informer._core.errors import ApiError
+    from informer._core.fix_commands import pointer
+    from informer._core.problems import excerpt
+    from informer._listerwatcher.protocol import ListOptions, WatchOptions
 
-from informer.testing.virtual import VirtualTimeLoop
+from informer.testing._virtual import VirtualTimeLoop
 from tests.hostile.bytes import WIDGETS, Client
 
 LOOP = VirtualTimeLoop()

@@ -25,7 +25,7 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer.testing.virtual import run
+from informer.testing._virtual import run
 from tests import patches
 from tests.logs import keeping
 from tests.processes import CHILD_SECONDS

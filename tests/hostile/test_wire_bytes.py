@@ -23,7 +23,7 @@ from informer import (
     WatchOptions,
     Withheld,
 )
-from informer.testing.virtual import run
+from informer.testing._virtual import run
 from tests.support import WIDGETS
 
 from .bytes import HOSTILE_ITEM, PLACES, POISON, Client, item, mutated, page

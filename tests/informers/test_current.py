@@ -8,7 +8,7 @@ from typing import Literal
 import pytest
 
 from informer import ApiError, Health, InformerOptions, KubeObject, ListOptions, Page, SharedInformer
-from informer.core.errors import StreamBrokenError
+from informer._core.errors import StreamBrokenError
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 

@@ -21,7 +21,7 @@ from informer import (
     SharedInformer,
     checks,
 )
-from informer.cache.lister import Lister
+from informer._cache.lister import Lister
 from tests.degraded.support import Scripted, receive, widget
 from tests.support import TIMEOUT_CHECK, WIDGETS, Bench, Replay, bad, gone, good, names, obj, source
 

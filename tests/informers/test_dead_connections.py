@@ -15,7 +15,7 @@ import pytest
 from yarl import URL
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Exchange, Proceed
 from tests.balancer import Balancer, balancer
@@ -90,7 +90,7 @@ async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, wat
         for _ in range(20):
             await asyncio.sleep(watch_timeout / 3)
             assert (informer.health.state, informer.health.last_error) == ("live", None)
-    assert (len(server.lists()), reports) == (1, [])
+    assert (len(server._list_requests()), reports) == (1, [])
 
 
 @pytest.mark.parametrize(("watch_timeout", "is_cut"), [(300, True), (14, False)])
@@ -112,7 +112,7 @@ async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
         await asyncio.sleep(300)
         assert await seconds_until_seen(server, informer, "late") < 5
     assert any(one.levelno >= logging.WARNING for one in caplog.records) is is_cut
-    assert (len(server.lists()) > 1) is is_cut
+    assert (len(server._list_requests()) > 1) is is_cut
 
 
 async def test_healthy_idle_watch_is_not_reopened(server: FakeApiServer) -> None:
@@ -123,7 +123,7 @@ async def test_healthy_idle_watch_is_not_reopened(server: FakeApiServer) -> None
     in_memory = FakeListerWatcher(WIDGETS)
     async with synced_informer(server.url), SharedInformer(in_memory):
         await asyncio.sleep(295)
-        assert len(server.watches()) == in_memory.count("watch") == 1
+        assert len(server._open_watches()) == in_memory.count("watch") == 1
 
 
 async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer) -> None:
@@ -133,7 +133,7 @@ async def test_slowly_arriving_event_keeps_the_connection(server: FakeApiServer)
     server.faults.add(match("watch"), faults.Drip(bytes_per_second=2, chunk=40), times=None)
     async with synced_informer(server.url) as informer:
         assert await seconds_until_seen(server, informer, "slow") > 100
-        assert len(server.watches()) == 1
+        assert len(server._open_watches()) == 1
 
 
 @pytest.mark.long
@@ -154,7 +154,7 @@ async def test_reopening_idle_watches_adds_at_most_two_relists_under_compaction(
             server.create(CLUSTERS, {"metadata": {"name": f"c{number}"}})
             server.compact()
         assert informer.health.last_error is None
-    whole = [one for one in server.lists() if one.query.get("limit") != "1"]
+    whole = [one for one in server._list_requests() if one.query.get("limit") != "1"]
     assert len(whole) <= unrenewed.count("list") + 2  # the lengths of their watches are random
 
 
@@ -175,11 +175,11 @@ async def test_dead_connection_is_replaced_within_75_seconds(
         for number in range(FAULT_EXAMPLES):
             await asyncio.sleep(random.uniform(6, 400))
             if number % 2:  # shortly before its end
-                last = server.watches()[-1]
+                last = server._open_watches()[-1]
                 await asyncio.sleep(last.time + int(last.query["timeoutSeconds"]) - random.uniform(1, 50) - now())
             server.end_watches(end=End.STALL)
             assert await seconds_until_seen(server, informer, f"w{number}") < 75.1
-    assert len(server.lists()) == 1
+    assert len(server._list_requests()) == 1
     assert not [one for one in caplog.records if one.levelno >= logging.INFO]
 
 
@@ -218,7 +218,7 @@ async def test_reconnects_of_many_dead_watches_are_spread_out(server: FakeApiSer
     async with synced_informer(server.url, namespace=[f"n{number}" for number in range(60)]):
         server.end_watches(end=End.STALL)
         await asyncio.sleep(89)
-        renewals = server.watches()[60:]
+        renewals = server._open_watches()[60:]
         assert len({one.namespace for one in renewals}) == len(renewals) == 60
         assert max(Counter(int(one.time) for one in renewals).values()) <= 6
 
@@ -236,7 +236,7 @@ async def test_buffering_proxy_delays_events_without_causing_a_relist(server: Fa
             if now() >= end - 2.5:  # the last bookmark
                 await send(bytes(held))
 
-        exchange.filters.append(hold)
+        exchange._filters.append(hold)
         await proceed()
 
     server.watch_rules.bookmark_period = 60
@@ -244,7 +244,7 @@ async def test_buffering_proxy_delays_events_without_causing_a_relist(server: Fa
     async with synced_informer(server.url) as informer:
         for name in "abc":
             assert await seconds_until_seen(server, informer, name) <= 605
-    assert len(server.lists()) == 1
+    assert len(server._list_requests()) == 1
 
 
 # ---------------------------------------------------------------------- watches that open, and bring nothing

@@ -104,7 +104,7 @@ async def test_equivalent_requests_share_one_informer(server: FakeApiServer, cli
         selected = factory.informer(WIDGETS, label_selector="app=web")
         assert len({one, scoped, selected, factory.informer(WIDGETS, field_selector="metadata.name=a")}) == 4
         await factory.wait_for_sync(timeout=60)
-        assert len(server.lists(WIDGETS)) == 4
+        assert len(server._list_requests(WIDGETS)) == 4
         assert names(one.lister.list()) == ["a"]
         assert factory.informer(WIDGETS) is one
     await assert_no_leaked_tasks_or_watches(server)
@@ -159,7 +159,7 @@ async def test_namespace_and_selectors_are_sent_to_the_server(server: FakeApiSer
         )
         await factory.wait_for_sync(timeout=60)
         assert names(informer.lister.list()) == ["a"]
-        (request,) = server.lists(WIDGETS)
+        (request,) = server._list_requests(WIDGETS)
         assert request.path == "/apis/example.test/v1/namespaces/team-a/widgets"
         assert request.query["labelSelector"] == "app=web"
         assert request.query["fieldSelector"] == "metadata.name=a"
@@ -246,7 +246,7 @@ async def test_crash_of_one_informer_stops_the_factory(server: FakeApiServer, cl
         async with InformerFactory(client, options=InformerOptions(resync_period=10)) as factory:
             pods = factory.informer(PODS)
             widgets = factory.informer(WIDGETS)
-            widgets.scopes[""].cache.resync = broken  # type: ignore[method-assign]
+            widgets._scopes[""].cache.resync = broken  # type: ignore[method-assign]
             await factory.wait_for_sync(timeout=5)
             await asyncio.sleep(HOUR)
     assert pods.health.state == widgets.health.state == "stopped"
@@ -536,12 +536,12 @@ async def test_each_object_belongs_to_exactly_one_shard(server: FakeApiServer, s
         await asyncio.sleep(1)
         bad = [entry.key for one in informers for entry in one.lister.withheld()]
         known = [key for one in informers for key in one.lister] + bad
-        assert (sorted(known), all(one.size for one in informers)) == (sorted(keys), True)
+        assert (sorted(known), all(one._size for one in informers)) == (sorted(keys), True)
         for key in keys:
             server.patch(WIDGETS, key.partition("/")[2], {"spec": {"a": 1}}, namespace=key.partition("/")[0])
             server.delete(WIDGETS, key.partition("/")[2], namespace=key.partition("/")[0])
         await asyncio.sleep(1)
-        assert [one.size for one in informers] == [0, 0, 0]
+        assert [one._size for one in informers] == [0, 0, 0]
         assert sum(change_counts, Counter())["Removed"] == len(keys) - len(bad)
 
 

@@ -22,7 +22,7 @@ from informer import (
     SyncError,
     WatchOptions,
 )
-from informer.core._aio import TimeSlice
+from informer._core._aio import TimeSlice
 from informer.testing import FakeApiServer
 from tests.informers.failing import HOUR, Bug, assert_no_leaked_tasks, crash_after
 from tests.support import WIDGETS, Replay, by_spec, gone, good, names, obj, short, source
@@ -265,6 +265,6 @@ async def test_stop_while_an_index_is_built_fails_wait_for_sync(
             monkeypatch.setattr(TimeSlice, "expired", lambda _: True)  # index one object per iteration of the loop
             informer.add_index("name", lambda one: [one.name])
             ready = asyncio.create_task(informer.wait_for_sync())
-        assert not informer.readable
+        assert not informer._readable
         with pytest.raises(SyncError, match="an index is still being built"):
             await ready

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from informer import ApiError, InformerOptions, SharedInformer
-from informer.cache.reflector import Reflector
+from informer._cache.reflector import Reflector
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 

@@ -21,8 +21,8 @@ from informer import (
     Shard,
     SharedInformer,
 )
-from informer.health.status import ConnectionStatus
-from informer.informers.scope import _report_silence
+from informer._health.status import ConnectionStatus
+from informer._informers.scope import _report_silence
 from informer.testing import FakeApiServer
 from tests.informers.failing import CONNECTION_REFUSED, FORBIDDEN, HOUR, WAITS, Bug, assert_no_leaked_tasks, crash_after
 from tests.support import WIDGETS, Replay, degraded, names, short, source
@@ -536,7 +536,7 @@ async def test_yielding_to_other_tasks_does_not_delay_a_single_event(monkeypatch
 
     async def until_called(*, expired: bool) -> int:
         nonlocal turns
-        monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: expired)
+        monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: expired)
         turns = 0
         called.clear()
         fake.update("a", {"expired": expired})

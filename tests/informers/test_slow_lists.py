@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from informer import ApiError, InformerFactory, InformerOptions, ListOptions, Page, SharedInformer, scan
-from informer.core.errors import AnswerTooLargeError, InformerError, ItemTooLargeError
+from informer._core.errors import AnswerTooLargeError, InformerError, ItemTooLargeError
 from informer.testing import FakeApiServer, FakeListerWatcher, match
 from informer.testing.faults import Cut, Delay, Drip, DropEvents, End, NoAnswer, Together, status_answer
 from tests.support import TIMEOUT_CHECK, WIDGETS, good, obj
@@ -47,7 +47,7 @@ def slow_link(most_bytes, seconds=60, end=End.RESET):
 
 def limits(server):
     """Return the limit of each list's first request, or None if it had no limit."""
-    return [int(one.query.get("limit", 0)) or None for one in server.lists() if "continue" not in one.query]
+    return [int(one.query.get("limit", 0)) or None for one in server._list_requests() if "continue" not in one.query]
 
 
 async def lose_an_event(server):
@@ -157,10 +157,16 @@ async def test_one_bad_response_costs_one_small_page(server, caplog):
     async with running(server) as informer:
         await informer.wait_for_sync(timeout=HOUR)
         assert (informer.health.state, len(informer.lister)) == ("live", 1200)
-    assert [int(one.query["limit"]) for one in server.lists()] == [500, pytest.approx(15, abs=5), 500, 500, 500]
+    assert [int(one.query["limit"]) for one in server._list_requests()] == [
+        500,
+        pytest.approx(15, abs=5),
+        500,
+        500,
+        500,
+    ]
     assert [one.levelname for one in caplog.records if "listing again from the start" in one.message] == ["INFO"]
     assert "the server answers again after 1 failure" in caplog.text
-    _, small_page, restart, *_ = server.lists()
+    _, small_page, restart, *_ = server._list_requests()
     assert restart.time - small_page.time == pytest.approx(0.4, abs=0.1)
 
 
@@ -488,7 +494,7 @@ async def test_ordinary_outages_do_not_change_the_list_requests(server, outage, 
         server.faults.add(affected, outage, times=2)
         await lose_an_event(server)
     assert limits(server) == expected
-    with_version = [one for one in server.lists() if one.query.get("resourceVersion")]
+    with_version = [one for one in server._list_requests() if one.query.get("resourceVersion")]
     assert len(with_version) == (3 if count == 50 else 0)
 
 
@@ -517,7 +523,7 @@ async def test_page_size_keeps_a_first_list_from_the_watch_cache(server):
         await asyncio.sleep(0.5)
         server.delete(WIDGETS, "w0000", namespace="ns")
         await lose_an_event(server)
-    assert [one.query["resourceVersion"] for one in server.lists()] == ["0", "0", ""]
+    assert [one.query["resourceVersion"] for one in server._list_requests()] == ["0", "0", ""]
     assert limits(server) == [100, 100, 100]
 
 

@@ -99,23 +99,23 @@ async def expect_failure(informer: SharedInformer[Any]) -> AsyncIterator[Callabl
 
 # The function to patch, its replacement, and the action that makes the informer call it.
 CRASH_POINTS: dict[str, tuple[str, Callable[..., Any], Callable[[Harness], object]]] = {
-    "the store": ("informer.cache.state.State.apply", crash, Harness.change),
+    "the store": ("informer._cache.state.State.apply", crash, Harness.change),
     "the store at a relist": (
-        "informer.cache.state.StorePendingList.build",
+        "informer._cache.state.StorePendingList.build",
         crash_async,
         lambda harness: harness.informer.relist(),
     ),
-    "the fan-out": ("informer.cache.handlers.HandlerRegistry.put", crash, Harness.change),
-    "a queue being filled": ("informer.cache.delta_queue.DeltaQueue.put", crash, Harness.change),
-    "a queue being emptied": ("informer.cache.delta_queue.DeltaQueue.take", crash, Harness.change),
-    "a handler's dispatch": ("informer.cache.handlers.Callbacks.calls", crash, Harness.change),
-    "the count of events": ("informer.health.metrics.Recorder.event", crash, Harness.change),
-    "the count of requests": ("informer.health.metrics.Recorder.request", crash, Harness.fail),
-    "the resync": ("informer.cache.store.Cache.resync", crash_async, lambda _: None),
-    "the connection": ("informer.health.status.ConnectionStatus.failed", crash, Harness.fail),
-    "the state": ("informer.cache.reflector_state.ReflectorState.on_error", crash, Harness.fail),
-    "the backoff": ("informer.cache.backoff.RetryDelays.next", crash, Harness.fail),
-    "the limiter": ("informer.cache.backoff.Limiter.wait", crash_async, Harness.fail),
+    "the fan-out": ("informer._cache.handlers.HandlerRegistry.put", crash, Harness.change),
+    "a queue being filled": ("informer._cache.delta_queue.DeltaQueue.put", crash, Harness.change),
+    "a queue being emptied": ("informer._cache.delta_queue.DeltaQueue.take", crash, Harness.change),
+    "a handler's dispatch": ("informer._cache.handlers.Callbacks.calls", crash, Harness.change),
+    "the count of events": ("informer._health.metrics.Recorder.event", crash, Harness.change),
+    "the count of requests": ("informer._health.metrics.Recorder.request", crash, Harness.fail),
+    "the resync": ("informer._cache.store.Cache.resync", crash_async, lambda _: None),
+    "the connection": ("informer._health.status.ConnectionStatus.failed", crash, Harness.fail),
+    "the state": ("informer._cache.reflector_state.ReflectorState.on_error", crash, Harness.fail),
+    "the backoff": ("informer._cache.backoff.RetryDelays.next", crash, Harness.fail),
+    "the limiter": ("informer._cache.backoff.Limiter.wait", crash_async, Harness.fail),
 }
 
 
@@ -228,7 +228,7 @@ async def test_failing_quarantine_reminders_are_reported_and_resume(caplog: pyte
     async with harness.informer:
         await harness.informer.wait_for_sync(timeout=10)
         await asyncio.sleep(1)
-        with mock.patch("informer.degraded.quarantine_log.QuarantineLog.log_due", crash):
+        with mock.patch("informer._degraded.quarantine_log.QuarantineLog.log_due", crash):
             await asyncio.sleep(400)
             lines = [record for record in caplog.records if "reminders" in record.getMessage()]
             assert lines
@@ -318,7 +318,7 @@ async def test_crash_of_one_informer_stops_all_in_the_factory():
                 dying = factory.informer(WIDGETS)
                 other = factory.informer(WIDGETS, namespace="other")
                 await factory.wait_for_sync(timeout=10)
-                dying.scopes[""].cache.resync = crash_async  # type: ignore[method-assign]
+                dying._scopes[""].cache.resync = crash_async  # type: ignore[method-assign]
                 await asyncio.sleep(HOUR)
         assert isinstance(await dying.stopped(), Bug)
         assert await other.stopped() is None

@@ -3,7 +3,7 @@
 import pytest
 
 from informer import ApiError, ListOptions, Page
-from informer.listerwatcher import paging, storage_errors, timeouts
+from informer._listerwatcher import paging, storage_errors, timeouts
 from tests.degraded.support import WIDGETS, Scripted
 from tests.listerwatcher.test_list_watch import scripted
 

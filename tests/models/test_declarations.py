@@ -16,7 +16,7 @@ import pytest
 from msgspec import Meta
 
 from informer import Duration, InformerFactory, KubeObject, Quantity
-from informer.models.reader import Reader, UnfitError
+from informer._models.reader import Reader, UnfitError
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read, thing
 

@@ -10,8 +10,8 @@ from typing import NamedTuple, Self
 import pytest
 
 from informer import Duration, Quantity
+from informer._models.leaves import leaf_type
 from informer.checks import FieldCheck
-from informer.models.leaves import leaf_type
 from tests.models.reading import REQUIRED, each_library, make, named, problems, read
 from tests.models.writing import reconciled_status, written_back
 

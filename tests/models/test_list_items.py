@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
-from informer.models.list_items import pair_items
+from informer._models.list_items import pair_items
 from tests.models.reading import REQUIRED, make
 from tests.models.test_overlay import edited
 from tests.models.writing import written_back

@@ -18,10 +18,10 @@ from typing import Any
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
-from informer.core.problems import Path
-from informer.models.reader import Reader
-from informer.testing.apiserver.patches import merge_patch
+from informer._core.problems import Path
+from informer._models.reader import Reader
+from informer.controller._writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
+from informer.testing._apiserver.patches import merge_patch
 from tests.models.classes import LIBRARIES, Classes
 from tests.models.reading import THINGS
 

@@ -8,8 +8,8 @@ from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 import pytest
 
 from informer import Duration, Metadata
-from informer.models.pydantic import schemas as pydantic_schemas
-from informer.models.reader import Reader
+from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.reader import Reader
 from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from informer import DegradedListerWatcher, SharedInformer, checks
-from informer.core.logs import LOGGERS
-from informer.core.resource import Resource
+from informer._core.logs import LOGGERS
+from informer._core.resource import Resource
 from informer.testing import FakeListerWatcher
 
 ROOT = Path(__file__).parents[2]

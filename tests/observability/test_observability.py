@@ -19,9 +19,9 @@ from prometheus_client import CollectorRegistry
 
 from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, RefusalKind
 from informer import SharedInformer
-from informer.cache.backoff import RetryDelays
+from informer._cache.backoff import RetryDelays
+from informer._health.metrics import observe
 from informer.controller._metrics import ControllerMetrics, Gauges, count_leader, write_counter
-from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
 from tests.processes import CHILD_SECONDS
 from tests.support import WIDGETS
@@ -38,7 +38,7 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     """Name on the wire to type, help and labels, as a registry exposes them after everything was counted once."""
     registry = CollectorRegistry()
     informer = SharedInformer(FakeListerWatcher(WIDGETS))
-    recorder = observe(registry, informer, str(WIDGETS), "all")
+    recorder = observe(registry, *informer._scopes.values(), str(WIDGETS), "all")
     recorder.request("list", "ok")
     recorder.event("added")
     recorder.undecodable()
@@ -191,7 +191,7 @@ def test_documented_stale_threshold_matches_the_informer() -> None:
     the number from the code: the maximum lifetime of a watch with default options.
     """
     from informer import InformerOptions
-    from informer.listerwatcher.timeouts import WATCH_GRACE
+    from informer._listerwatcher.timeouts import WATCH_GRACE
 
     stale = f"{2 * InformerOptions().watch_timeout + WATCH_GRACE:g}"
     assert f"informer_seconds_since_contact > {stale}" in ALERTS.read_text()

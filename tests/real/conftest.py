@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from kubernetes_asyncio.client import ApiException
 
-from informer.cache.backoff import RetryDelays
+from informer._cache.backoff import RetryDelays
 from tests.clients import CLIENTS
 from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 
@@ -85,7 +85,7 @@ def _kubectl() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def _short_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     """An informer tries again after 4 s at most, not after a minute. How delays grow is shown on the virtual clock."""
-    monkeypatch.setattr("informer.cache.reflector.RetryDelays", lambda rng, **_: RetryDelays(cap=2.0, rng=rng))
+    monkeypatch.setattr("informer._cache.reflector.RetryDelays", lambda rng, **_: RetryDelays(cap=2.0, rng=rng))
 
 
 @pytest.fixture

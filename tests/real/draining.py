@@ -14,9 +14,9 @@ from aiohttp import web
 from attrs import define, field
 from kubernetes_asyncio.client import ApiException
 
-from eviction.drains.objects import NODES, PODS
+from eviction._drains.objects import NODES, PODS
 from informer import Resource
-from informer.core.tasks import TaskGroup
+from informer._core.tasks import TaskGroup
 from informer.testing.eviction import BUDGETS
 from tests.real.clusters import Cluster, wait_until
 

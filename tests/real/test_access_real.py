@@ -25,7 +25,7 @@ from informer import (
     SyncError,
     WatchOptions,
 )
-from informer.client.http.api_client import send
+from informer._client.http.api_client import send
 from tests.processes import CHILD_SECONDS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.servers import OwnServer, own_server

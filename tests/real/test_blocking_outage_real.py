@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from informer import InformerOptions, Removed, blocking, checks
-from informer.cache.backoff import RetryDelays
+from informer._cache.backoff import RetryDelays
 from informer.resources import CONFIG_MAPS
 from tests.blocking.support import Calls, open_client
 from tests.real.clusters import GIVE_UP_SECONDS

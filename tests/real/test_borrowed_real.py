@@ -8,8 +8,8 @@ import importlib
 import pytest
 
 from informer import ApiError, ApiListerWatcher, ListOptions
-from informer.client.connection import open_sender
-from informer.client.connection.borrowed import Borrowed
+from informer._client.connection import open_sender
+from informer._client.connection.borrowed import Borrowed
 from tests.clients import needs_official
 from tests.kubeconfigs import Plugin, write
 from tests.real.clusters import GIVE_UP_SECONDS, may_read, token_of

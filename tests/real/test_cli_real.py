@@ -12,10 +12,10 @@ import yaml
 from attrs import frozen
 
 from informer import Resource
-from informer.cli.errors import CommandError
-from informer.cli.main import execute
-from informer.cli.parser import parse
-from informer.cli.resource_names import resolve
+from informer._cli.errors import CommandError
+from informer._cli.main import execute
+from informer._cli.parser import parse
+from informer._cli.resource_names import resolve
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, may_read, token_of
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

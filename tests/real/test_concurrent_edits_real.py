@@ -9,7 +9,7 @@ from contextlib import nullcontext
 import pytest
 
 from informer import ApiError
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.resources import SECRETS
 from tests.controller.managing import managing
 from tests.controller.writes.concurrent_edits import ConcurrentEdits

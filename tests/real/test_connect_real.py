@@ -19,8 +19,8 @@ from kubernetes_asyncio.client import CoreV1Api
 from kubernetes_asyncio.watch import Watch
 
 from informer import ApiError, ApiListerWatcher, ConfigError, InformerFactory, ListOptions, Resource, connect
-from informer.client.http.single_request import request
-from informer.codec import kube_yaml
+from informer._client.http.single_request import request
+from informer._codec import kube_yaml
 from informer.controller import LeaderElector
 from tests.kubeconfigs import V1, Plugin, data, isolate, write
 from tests.processes import finished

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from informer import Resource
-from informer.cli.main import main
+from informer._cli.main import main
 from tests.real.clusters import Cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

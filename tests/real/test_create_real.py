@@ -12,8 +12,8 @@ from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions
 from informer.controller import Condition, Manager
-from informer.controller.writes.record.pool import MIN_LIFETIME_SECONDS
-from informer.controller.writes.send.writer import Writer
+from informer.controller._writes.record.pool import MIN_LIFETIME_SECONDS
+from informer.controller._writes.send.writer import Writer
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS, PODS, SERVICE_ACCOUNTS, STATEFUL_SETS
 from tests.controller.operating import owners
 from tests.docs.pages import program
@@ -169,7 +169,7 @@ async def test_name_collision_is_retried_only_for_a_generated_name(core: Cluster
     """
     await place.create(CONFIG_MAPS, "c-taken")
     drawn = iter(["c-taken", "c-taken", "c-fresh"])
-    monkeypatch.setattr("informer.controller.writes.verbs.create._generate_name", lambda _: next(drawn))
+    monkeypatch.setattr("informer.controller._writes.verbs.create._generate_name", lambda _: next(drawn))
     async with during_a_run(core.client, OWNERS, place.name) as (context, _):
         with pytest.raises(ApiError, match="409 AlreadyExists") as caught:
             await context.create(CONFIG_MAPS, {"metadata": {"name": "c-taken", "generateName": "c-"}})

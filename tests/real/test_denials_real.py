@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from informer import ApiError, Resource
-from informer.client.http import single_request
+from informer._client.http import single_request
 from informer.resources import SECRETS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.security.secrets import ENCODED, Outlet

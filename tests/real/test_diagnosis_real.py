@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from informer import Resource
-from informer.cli.main import main
+from informer._cli.main import main
 from tests.docs.pages import blocks
 from tests.processes import finished
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, shared_files, wait_until

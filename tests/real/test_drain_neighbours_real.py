@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from eviction import BudgetIndex, DrainError, EvictionThrottle, NodeProgress, cordon, drain, evict_node, pods_to_evict
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import InformerFactory, Resource
 from informer.testing.eviction import BUDGETS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until

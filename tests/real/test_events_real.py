@@ -23,7 +23,7 @@ CLASSES = Resource("scheduling.k8s.io", "v1", "priorityclasses", kind="PriorityC
 @pytest.fixture(autouse=True)
 def _look_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """A manager looks for bad objects every ten seconds, which shows nothing here."""
-    monkeypatch.setattr("informer.controller.writes.events._LOOK_EVERY", 0.5)
+    monkeypatch.setattr("informer.controller._writes.events._LOOK_EVERY", 0.5)
 
 
 async def _events(cluster: Cluster, namespace: str, count: int, *, uid: str = "") -> list[dict[str, Any]]:

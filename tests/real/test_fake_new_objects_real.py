@@ -10,7 +10,7 @@ import uuid
 import pytest
 
 from informer import Resource, resources
-from informer.client.discovery import Discovery
+from informer._client.discovery import Discovery
 from informer.testing import FakeApiServer
 from tests.crds import crd
 from tests.real.clusters import CRDS

@@ -14,7 +14,7 @@ import pytest
 from attrs import evolve, frozen
 
 from informer import Resource
-from informer.core.resource import built_in_kind
+from informer._core.resource import built_in_kind
 from informer.testing import FakeApiServer
 from tests.real.clusters import MERGE, Cluster
 from tests.real.test_fake_server_real import APPLY, Side

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, checks, scan
-from informer.checks.by_name import CheckOption
-from informer.core import fix_commands
+from informer._core import fix_commands
+from informer.checks._by_name import CheckOption
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS
 from tests.real.clusters import Cluster, wait_until
 from tests.real.test_cli_real import run
@@ -179,6 +179,6 @@ async def test_value_is_stored_with_a_type_that_the_server_accepts(
     ]:
         await core.shell(f"VALUE={typed}; {(await commands_for(core, capsys, resource, namespace, path))['a']}")
         stored = await core.get(resource, "a", namespace=namespace)
-        for step in CheckOption.of("required", path).check.steps:
+        for step in CheckOption.of("required", path).check._steps:
             stored = stored[step or 0]
         assert stored == expected, path

@@ -21,9 +21,9 @@ import yaml
 from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, Resource
+from informer._core.problems import Path as Place
+from informer._models.spelling import fold
 from informer.controller import Context, Manager
-from informer.core.problems import Path as Place
-from informer.models.spelling import fold
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, shared_files
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

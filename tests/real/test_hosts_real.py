@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry
 
 from eviction import drain
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, connect
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.controller import Context, LeaderElector, Manager
 from tests.real.clusters import GIVE_UP_SECONDS, MERGE, Cluster
 from tests.real.draining import Pool

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from informer import load_manifests
-from informer.codec import kube_yaml
+from informer._codec import kube_yaml
 from tests.codec.test_load_manifests import FILES, INVALID, YAML, canonical
 from tests.processes import CHILD_SECONDS
 from tests.real.clusters import shared_files

@@ -14,8 +14,8 @@ import pytest
 from attrs import evolve
 
 from informer import ApiError, KubeObject, Resource
-from informer.client.http.single_request import request
-from informer.controller.writes.noop.server_side_apply import matches_body
+from informer._client.http.single_request import request
+from informer.controller._writes.noop.server_side_apply import matches_body
 from tests.controller.operating import CONFIG_MAPS
 from tests.controller.writes.judge import APPLY, Judge
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, MERGE, Cluster, wait_until

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction.drains.send.volumes import ATTACHMENTS
+from eviction._drains.send.volumes import ATTACHMENTS
 from informer import InformerOptions
 from informer.controller import Manager
 from informer.resources import EVENTS

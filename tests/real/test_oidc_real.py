@@ -14,8 +14,8 @@ import pytest
 from attrs import Factory, frozen
 
 from informer import ApiError, ConfigError, connect
-from informer.client.http.single_request import request
-from informer.codec import kube_yaml
+from informer._client.http.single_request import request
+from informer._codec import kube_yaml
 from tests.kubeconfigs import data, isolate, write
 from tests.oidc import Provider, jwt, serving
 from tests.processes import finished

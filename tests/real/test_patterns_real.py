@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from informer.checks.patterns import compiled
+from informer.checks._patterns import compiled
 from tests.checks.pattern_cases import COMMON_ATOMS, GO_ATOMS, random_pattern, random_text
 from tests.real.clusters import Cluster
 from tests.real.test_schema_real import verdict

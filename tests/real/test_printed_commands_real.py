@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, Resource, checks, scan
-from informer.controller.writes.record.fights import WriteFight
-from informer.core import fix_commands
+from informer._core import fix_commands
+from informer.controller._writes.record.fights import WriteFight
 from informer.resources import NETWORK_POLICIES, PODS
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS
 from tests.real.clusters import CRDS, Cluster

@@ -172,13 +172,13 @@ async def test_etcd_restore_is_detected_and_rolls_the_cache_back(
     roll its cache back.
     """
     monkeypatch.setattr(
-        "informer.cache.restore_check.SILENT_SECONDS", 7.0
+        "informer._cache.restore_check.SILENT_SECONDS", 7.0
     )  # only as long without a word makes it suspicious
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, 300)
     async with informer_of(cluster, widgets, InformerOptions(watch_timeout=8.0)) as seen:
         await until(lambda: len(seen.informer.lister) == 300)
-        reflector = seen.informer.scopes[""].reflector
+        reflector = seen.informer._scopes[""].reflector
         assert reflector is not None
         writes = 0
         async with asyncio.timeout(GIVE_UP_SECONDS):

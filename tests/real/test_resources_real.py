@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from informer import resources
-from informer.client.discovery import CRDS, Discovery
+from informer._client.discovery import CRDS, Discovery
 from tests.docs.pages import page, tables
 from tests.real.clusters import Cluster
 

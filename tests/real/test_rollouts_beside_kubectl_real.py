@@ -222,7 +222,7 @@ async def test_rollout_verdicts_match_kubectl(
     report the same. `rolled_out` may wait longer than kubectl only in documented cases, such as an unfinished
     scale-down.
     """
-    monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
+    monkeypatch.setattr("informer._waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     recorded = {resource: [] for resource in KINDS}
     room = asyncio.Semaphore(HISTORIES_AT_ONCE)
     async with staged(core_kubeconfig, nodes=2) as stage, InformerFactory(stage.cluster.client) as factory:

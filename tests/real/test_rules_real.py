@@ -13,9 +13,9 @@ import pytest
 from kubernetes_asyncio.client import ApiException
 
 from informer import ApiListerWatcher, Resource, scan
-from informer.cli.checks import parse_check
-from informer.cli.main import main
-from informer.cli.parser import parse
+from informer._cli.checks import parse_check
+from informer._cli.main import main
+from informer._cli.parser import parse
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.test_schema_real import create_dry
 

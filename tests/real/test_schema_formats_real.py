@@ -9,7 +9,7 @@ import re
 import pytest
 
 from informer import KubeObject, Resource, checks
-from informer.checks import openapi_formats
+from informer.checks import _openapi_formats as openapi_formats
 from tests.checks.schema_cases import crd
 from tests.real.clusters import Cluster
 from tests.real.test_schema_real import create_dry, verdict

@@ -13,8 +13,8 @@ import pytest
 from attrs import Factory, define
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer, connect
+from informer._listerwatcher import timeouts
 from informer.controller import LeaderElector
-from informer.listerwatcher import timeouts
 from tests import controlplane
 from tests.balancer import Balancer, balancer
 from tests.real.clusters import MERGE, Cluster

@@ -16,8 +16,8 @@ from aiohttp import web
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, Resource
-from informer.cli.main import execute
-from informer.cli.parser import parse
+from informer._cli.main import execute
+from informer._cli.parser import parse
 from tests.docs.pages import page, tables
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.servers import OwnServer, own_server

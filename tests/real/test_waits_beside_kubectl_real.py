@@ -446,6 +446,6 @@ def test_wait_for_and_kubectl_handle_edge_cases_as_documented(
     """When a Job fails, `wait_for` should raise an error, whereas `kubectl wait --for=condition=Complete` keeps
     waiting. Each of the other test cases compares `wait_for` with kubectl in another edge case.
     """
-    monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
+    monkeypatch.setattr("informer._waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     if (failure := outcomes(core_kubeconfig)[name]) is not None:
         raise failure

@@ -34,7 +34,7 @@ def server() -> Iterator[OwnServer]:
 
 @pytest.fixture
 async def cluster(server: OwnServer, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Cluster]:
-    monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
+    monkeypatch.setattr("informer._waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
     async with server.cluster() as made:
         yield made
 
@@ -109,8 +109,8 @@ async def test_wait_survives_a_silently_dead_connection(
     """When a watch connection dies silently, a wait for a condition should still succeed: either it notices the silence
     and watches again, or it sends a final LIST when its timeout expires.
     """
-    monkeypatch.setattr("informer.listerwatcher.timeouts.WATCH_SILENCE", 3 if noticed_by == "silence" else 3600)
-    monkeypatch.setattr("informer.waits.observer.FRESH_SECONDS", 0)
+    monkeypatch.setattr("informer._listerwatcher.timeouts.WATCH_SILENCE", 3 if noticed_by == "silence" else 3600)
+    monkeypatch.setattr("informer._waits.observer.FRESH_SECONDS", 0)
     namespace = await cluster.namespace()
     await create(cluster, namespace, "done")
     finished = asyncio.Event()

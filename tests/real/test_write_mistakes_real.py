@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 from informer import ApiError, Resource
-from informer.client.http import single_request
+from informer._client.http import single_request
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS, SECRETS
 from informer.testing import FakeApiServer
 from tests.controller.writes import ignored_fields

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from informer.codec import kube_yaml
+from informer._codec import kube_yaml
 from tests.codec.test_kube_yaml import READ, REFUSED
 from tests.processes import CHILD_SECONDS
 

@@ -123,7 +123,7 @@ async def test_informer_recovers_from_a_rejected_certificate(world: World, clien
                 assert informer.health.state == "live"
                 assert names(informer) == ["a", "b"]
                 assert set(world.front.peers) == {"first", "second"}
-                assert len(world.server.lists()) == 1
+                assert len(world.server._list_requests()) == 1
     assert not asked
     assert not first.leaks(outlet.texts)
     assert not second.leaks(outlet.texts)
@@ -197,7 +197,7 @@ async def test_on_unauthorized_can_renew_the_certificate(world: World, client: s
             assert names(informer) == names(other) == ["a", "b"]
             assert world.front.peers[-1] == "second"
             assert {one.health.consecutive_failures for one in (informer, other)} == {0}
-            assert len(world.server.lists()) == 2, "one each, from the beginning"
+            assert len(world.server._list_requests()) == 2, "one each, from the beginning"
 
 
 @pytest.mark.long
@@ -219,7 +219,7 @@ async def test_watch_resumes_with_a_renewed_certificate(
             assert informer.health.state == "live"
             assert names(informer) == ["a", "b"]
             assert (world.front.peers[0], world.front.peers[-1]) == ("first", "second")
-            assert len(world.server.lists()) == 1
+            assert len(world.server._list_requests()) == 1
 
 
 @asynccontextmanager

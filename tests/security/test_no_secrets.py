@@ -140,13 +140,13 @@ async def follow(
                         await asyncio.sleep(300)
                         outlet.take(informer, informer.health, raw, source, source.quarantine, informer.lister)
                         for entry in source.quarantine.values():
-                            outlet.take(entry, entry.problems, entry.summary, entry.metadata, entry.content)
+                            outlet.take(entry, entry.problems, entry.summary, entry.metadata, entry._kept_content)
                             outlet.take(entry.fix_commands(), QuarantinedError(entry))
                             with pytest.raises(Exception) as refused:
                                 entry.to_dict()
                             outlet.take(refused.value)
                         outlet.metrics(registry)
-                        outlet.take(informer.scopes[""].connection.last_error)  # type: ignore[union-attr]
+                        outlet.take(informer._scopes[""].connection.last_error)  # type: ignore[union-attr]
                     with pytest.raises(Exception) as missing:
                         informer.lister.get("nobody")
                     outlet.take(missing.value)

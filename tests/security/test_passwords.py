@@ -20,9 +20,9 @@ from informer import (
     checks,
     scan,
 )
-from informer.cli.main import execute
-from informer.cli.parser import parse
-from informer.client.http.transport import status_error
+from informer._cli.main import execute
+from informer._cli.parser import parse
+from informer._client.http.transport import status_error
 from informer.controller import Manager
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, make

@@ -16,9 +16,9 @@ from attrs import Factory, define
 
 from eviction import Outcome, PodRef, RefusalKind, evict
 from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, WatchOptions
-from informer.client.connection import open_sender
-from informer.client.connection.borrowed import Borrowed
-from informer.client.http.api_client import send
+from informer._client.connection import open_sender
+from informer._client.connection.borrowed import Borrowed
+from informer._client.http.api_client import send
 from informer.testing import FakeApiServer, faults, match
 from tests.clients import CLIENTS, SENDERS, official_client, open_client
 from tests.kubeconfigs import write

@@ -28,7 +28,7 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer.client.http import single_request
+from informer._client.http import single_request
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import PODS
 
@@ -101,7 +101,7 @@ async def test_endless_list_response_is_cut_off(answer: str):
     bounded number of bytes.
     """
     endless = Endless(*LISTS[answer])
-    with mock.patch("informer.client.http.body.PAGE_BYTES", 4 * MIB):
+    with mock.patch("informer._client.http.body.PAGE_BYTES", 4 * MIB):
         async with endless.source() as source:
             with pytest.raises(ApiError) as refused:
                 await source.list(ListOptions())
@@ -143,7 +143,7 @@ async def test_errors_do_not_retain_response_bodies():
             server.faults.add(match("list"), answer, times=6)
             errors: list[ApiError] = []
             with mock.patch(
-                "informer.client.http.body.PAGE_BYTES", len(body) // 2 if name == "too large" else len(body)
+                "informer._client.http.body.PAGE_BYTES", len(body) // 2 if name == "too large" else len(body)
             ):
                 for attempt in range(6):
                     try:
@@ -171,10 +171,10 @@ async def test_list_at_the_size_limit_is_accepted():
     async with FakeApiServer([PODS]) as server, server.api_client() as client:
         server.faults.add(match("list"), faults.Answer(200, body), times=2)
         source = ApiListerWatcher(client, PODS)
-        with mock.patch("informer.client.http.body.PAGE_BYTES", len(body)):
+        with mock.patch("informer._client.http.body.PAGE_BYTES", len(body)):
             assert len((await source.list(ListOptions())).items) == 100
         with (
-            mock.patch("informer.client.http.body.PAGE_BYTES", len(body) - 1),
+            mock.patch("informer._client.http.body.PAGE_BYTES", len(body) - 1),
             pytest.raises(ApiError, match=f"larger than {len(body) - 1} bytes"),
         ):
             await source.list(ListOptions())
@@ -206,7 +206,7 @@ async def test_the_quarantine_is_bounded():
             await informer.relist()
             assert len(quarantine) == len(informer.lister.withheld()) == 50
             held = [*quarantine.values(), *informer.lister.withheld()]
-            kept = {id(entry.content): len(entry.content.raw or b"") for entry in held}
+            kept = {id(entry._kept_content): len(entry._kept_content.raw or b"") for entry in held}
             assert 100_000 < sum(kept.values()) <= 200_000
 
 

@@ -15,9 +15,9 @@ from kubernetes_asyncio.client import ApiException, CoreV1Api
 
 import eviction
 from informer import ApiError, ApiListerWatcher, ListOptions, WatchOptions, connect
-from informer.client.connection import open_sender
-from informer.client.connection.borrowed import Borrowed
-from informer.client.http.single_request import request
+from informer._client.connection import open_sender
+from informer._client.connection.borrowed import Borrowed
+from informer._client.http.single_request import request
 from tests.clients import CLIENTS, SENDERS, needs_official, official_client, open_client
 from tests.kubeconfigs import isolate, write
 from tests.support import WIDGETS

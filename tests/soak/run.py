@@ -177,7 +177,7 @@ class Soak:
             len(asyncio.all_tasks()),
             _sockets(),
             self.informer.backlog,
-            self.informer.size,
+            self.informer._size,
             self.informer.health.quarantined,
             self.heard,
         )

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from attrs import Factory, define
 
 from informer import Resource
-from informer.core.objects import make_key
+from informer._core.objects import make_key
 from informer.testing import End, FakeApiServer, faults, match
 from tests.faults.play import FAULTS, POISON
 
@@ -153,7 +153,7 @@ class World:
 
     async def hush(self) -> str:
         self.hushed = True
-        stored = self.server.table(WIDGETS)[0].table.objects.values()
+        stored = self.server._table(WIDGETS)[0].table.objects.values()
         return digest((make_key(*one.key), str(one.version)) for one in stored)
 
     async def go_on(self) -> None:

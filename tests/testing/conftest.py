@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 from attrs import define
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.testing import FakeApiServer
 from tests.support import PODS, WIDGETS
 

@@ -9,7 +9,7 @@ import pytest
 
 from informer.controller import Manager
 from informer.testing import FakeApiServer
-from informer.testing.deployment import FakeDeployment
+from informer.testing._deployment import FakeDeployment
 
 from .conftest import WIDGETS
 
@@ -32,7 +32,7 @@ async def test_start_times_out_if_the_operator_never_runs_its_manager(
     """When a test launches an operator with the helper `FakeDeployment.start` and the operator never awaits
     `manager.run()`, the helper should raise a TimeoutError that names the missing call.
     """
-    monkeypatch.setattr("informer.testing.deployment._PATIENCE", 20.0)
+    monkeypatch.setattr("informer.testing._deployment._PATIENCE", 20.0)
     async with FakeApiServer() as server:
         deployment = FakeDeployment(server)
         with pytest.raises(TimeoutError, match=r"has to await manager\.run\(\)"):
@@ -50,7 +50,7 @@ async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkey
     """
     file = tmp_path / "namespace"
     file.write_text("ci")
-    monkeypatch.setattr("informer.controller.leaderelection.elector._NAMESPACE_FILE", file)
+    monkeypatch.setattr("informer.controller._leaderelection.elector._NAMESPACE_FILE", file)
 
     async def operate(manager: Manager) -> None:
         async with manager:

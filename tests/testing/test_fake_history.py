@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.codec.json_patch import PatchError, json_patch
-from informer.testing.apiserver.history import History, Key, Stored
-from informer.testing.apiserver.patches import merge_patch
+from informer._codec.json_patch import PatchError, json_patch
+from informer.testing._apiserver.history import History, Key, Stored
+from informer.testing._apiserver.patches import merge_patch
 
 OPERATIONS = st.lists(st.tuples(st.sampled_from("abc"), st.booleans(), st.sampled_from([0, 1])), max_size=40)
 

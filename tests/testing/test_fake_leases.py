@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.testing import FakeApiServer
 
 from .conftest import Http

@@ -168,7 +168,7 @@ async def test_pages_come_from_one_snapshot(server: FakeApiServer, http: Http):
     assert [page["metadata"].get("remainingItemCount") for page in (one, two, three)] == [3, 1, None]
     assert two["items"][1]["spec"] == {}
     assert three["metadata"]["continue"] == ""
-    assert len(server.lists(WIDGETS)) == 3
+    assert len(server._list_requests(WIDGETS)) == 3
 
 
 async def test_expired_continue_token_gets_410_and_a_new_token(server: FakeApiServer, http: Http):

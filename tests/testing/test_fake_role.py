@@ -7,7 +7,7 @@ import asyncio
 import pytest
 import yaml
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.testing import FakeApiServer, FakeDeployment
 from tests.controller.managing import managing
 

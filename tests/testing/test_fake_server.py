@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from kubernetes_asyncio.client import CoreV1Api
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.testing import End, FakeApiServer, StatusError, SubresourceCall, faults, match, run
 from tests.processes import finished
 
@@ -55,7 +55,7 @@ async def test_watch_parameter_accepts_go_spellings_of_true(server: FakeApiServe
     """When the `watch` query parameter has any value that Go parses as true, the server should start a watch."""
     async with http.session.get(PATH, params={"watch": value, "timeoutSeconds": "1"}) as answer:
         assert await answer.read() == b""
-    assert (len(server.watches()), len(server.lists())) == (1, 0)
+    assert (len(server._open_watches()), len(server._list_requests())) == (1, 0)
     assert (await http("GET", PATH, watch="false"))[1]["kind"] == "WidgetList"
 
 

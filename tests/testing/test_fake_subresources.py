@@ -6,7 +6,7 @@ import pytest
 import yaml
 from kubernetes_asyncio.client import ApiException, AppsV1Api, CoreV1Api
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.testing import FakeApiServer, SubresourceCall
 from tests.support import PODS
 

@@ -326,7 +326,7 @@ async def test_closed_watch_is_released_immediately(server: FakeApiServer, http:
         assert server.open_watches() == 1
     await server.wait_until(lambda: server.open_watches() == 0)
     assert loop_time() == 1000
-    assert server.table(WIDGETS)[0].table.listeners == set()
+    assert server._table(WIDGETS)[0].table.listeners == set()
 
 
 async def test_initial_events_can_be_turned_off(server: FakeApiServer, http: Http):

@@ -7,7 +7,7 @@ from types import MappingProxyType
 
 import pytest
 
-from informer.core.resource import Resource
+from informer._core.resource import Resource
 from informer.resources import SERVICES
 from informer.testing import FakeApiServer, FakeCluster, StatusError, now
 

@@ -28,7 +28,7 @@ async def test_rules_apply_in_order(server: FakeApiServer, http: Http):
     server.faults.add(GET_LIST, faults.Answer(503, "<html>", content_type="text/html"), times=2)
     assert [(await http("GET", PATH))[0] for _ in range(5)] == [429, 200, 503, 503, 200]
     assert passed.hits == 1
-    assert [request.status for request in server.lists(WIDGETS)] == [429, 200, 503, 503, 200]
+    assert [request.status for request in server._list_requests(WIDGETS)] == [429, 200, 503, 503, 200]
 
 
 async def test_error_injected_with_times_none_repeats_until_removed(server: FakeApiServer, http: Http):
@@ -157,7 +157,7 @@ async def test_no_answer_makes_the_client_time_out(server: FakeApiServer, http: 
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(http.session.get(PATH), 65)
     assert loop_time() == 1065
-    assert server.lists(WIDGETS)[0].status is None
+    assert server._list_requests(WIDGETS)[0].status is None
 
 
 @pytest.mark.parametrize("then", list(End))

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from informer.core.errors import ApiError
-from informer.core.objects import KubeObject, ObjectMeta
-from informer.core.quarantined import QuarantinedObject
-from informer.listerwatcher.protocol import (
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject, ObjectMeta
+from informer._core.quarantined import QuarantinedObject
+from informer._listerwatcher.protocol import (
     Bookmark,
     Deleted,
     Event,

@@ -15,8 +15,8 @@ from tests.processes import CHILD_SECONDS
     ("statement", "absent"),
     [
         ("import informer", ["informer.testing", "aiohttp", "kubernetes_asyncio"]),
-        ("import informer.testing", ["aiohttp", "kubernetes_asyncio", "informer.testing.server"]),
-        ("import informer.testing.virtual", ["aiohttp", "kubernetes_asyncio", "informer.testing.cluster"]),
+        ("import informer.testing", ["aiohttp", "kubernetes_asyncio", "informer.testing._server"]),
+        ("import informer.testing._virtual", ["aiohttp", "kubernetes_asyncio", "informer.testing._cluster"]),
         ("from informer.testing import FakeListerWatcher", ["kubernetes_asyncio"]),
         ("from informer.testing import FakeApiServer", ["kubernetes_asyncio"]),
     ],

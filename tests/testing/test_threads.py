@@ -71,7 +71,7 @@ def test_stateful_methods_run_in_the_serving_thread():
     """
     methods = inspect.getmembers(FakeApiServer, inspect.isfunction)
     direct = {name for name, method in methods if name[0] != "_" and not hasattr(method, "__wrapped__")}
-    assert direct == {"api_client", "kubeconfig", "table"}
+    assert direct == {"api_client", "kubeconfig"}
 
 
 def test_errors_reach_the_caller(threaded):

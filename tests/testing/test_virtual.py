@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.testing.virtual import (
+from informer.testing._virtual import (
     EPOCH,
     START,
     DeadlockError,
@@ -82,7 +82,7 @@ async def test_wall_clock_moves_with_the_loop():
 
 
 def test_now_returns_real_time_outside_a_loop():
-    """When `informer.testing.virtual.now()` is called with no asyncio event loop running, it should return the real
+    """When `informer.testing._virtual.now()` is called with no asyncio event loop running, it should return the real
     time as a timezone-aware datetime.
     """
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
@@ -232,13 +232,13 @@ def test_hung_executor_job_raises_deadlock_error(monkeypatch):
     readings = itertools.count(0, 299.95)
     with asyncio.Runner(loop_factory=lambda: VirtualTimeLoop(job_limit=300)) as runner:
         with monkeypatch.context() as patch, pytest.raises(DeadlockError, match="after 300 real .*wait_for_threads"):
-            patch.setattr("informer.testing.virtual.time", SimpleNamespace(monotonic=readings.__next__))
+            patch.setattr("informer.testing._virtual.time", SimpleNamespace(monotonic=readings.__next__))
             runner.run(main())
         release.set()
 
 
 def test_run_cleans_up_tasks_generators_and_threads():
-    """When a coroutine passed to `informer.testing.virtual.run` returns, `run` should cancel the remaining tasks, close
+    """When a coroutine passed to `informer.testing._virtual.run` returns, `run` should cancel the remaining tasks, close
     async generators and join executor threads, as `asyncio.run` does.
     """
     seen: list[str] = []
@@ -272,7 +272,7 @@ def test_run_cleans_up_tasks_generators_and_threads():
 
 
 def test_run_raises_what_the_coroutine_raised():
-    """When a coroutine passed to `informer.testing.virtual.run` raises an exception, `run` should propagate that
+    """When a coroutine passed to `informer.testing._virtual.run` raises an exception, `run` should propagate that
     exception to its caller.
     """
 

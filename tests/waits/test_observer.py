@@ -18,7 +18,7 @@ from informer import (
     wait_for,
     wait_for_deletion,
 )
-from informer.core import logs
+from informer._core import logs
 from informer.resources import JOBS, PODS
 from informer.testing import faults, match
 from informer.testing.faults import End
@@ -100,7 +100,7 @@ async def test_timeout_relists_only_after_an_idle_watch(seconds, lists) -> None:
     async with serving_a_job() as (server, api):
         with pytest.raises(TimeoutError):
             await (await begin(api, timeout=seconds))
-        assert (len(server.lists()), len(server.watches())) == (lists, 1)
+        assert (len(server._list_requests()), len(server._open_watches())) == (lists, 1)
 
 
 async def test_final_list_is_retried_after_401() -> None:
@@ -110,7 +110,7 @@ async def test_final_list_is_retried_after_401() -> None:
         server.faults.add(match("list"), faults.Answer(401, {"kind": "Status", "code": 401}))
         with pytest.raises(TimeoutError):
             await waiting
-        assert [one.status for one in server.lists()] == [200, 401, 200]
+        assert [one.status for one in server._list_requests()] == [200, 401, 200]
 
 
 def busy(code=429, retry_after=1, message="storage is (re)initializing"):
@@ -136,7 +136,7 @@ async def test_final_list_honors_retry_after(responses, seconds) -> None:
         began = now()
         await wait_for(api, JOBS, "migrate", conditions.job_succeeded, namespace="shop", timeout=0)
         assert now() - began == pytest.approx(seconds, abs=0.1)
-        assert len(server.lists()) == len(responses) + 1
+        assert len(server._list_requests()) == len(responses) + 1
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,7 @@ async def test_one_time_deletion_check_gives_up_when_every_list_fails(response, 
             await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=0)
         assert raised.value.__cause__.status == response.status
         assert now() - began == pytest.approx(lists - 1, abs=0.1)
-        assert len(server.lists()) == lists
+        assert len(server._list_requests()) == lists
 
 
 async def test_slow_condition_skips_to_the_current_state_at_the_timeout() -> None:
@@ -211,7 +211,7 @@ async def test_concurrent_waits_share_a_client_and_log_an_outage_once(client, tm
         waits = [wait_for(api, JOBS, name, conditions.job_succeeded, namespace="shop", timeout=None) for name in names]
         everything = asyncio.gather(*waits)
         await server.wait_until(lambda: server.open_watches() == 200)
-        assert (len(server.lists()), len(server.watches())) == (200, 200)
+        assert (len(server._list_requests()), len(server._open_watches())) == (200, 200)
 
         async with InformerFactory(api, options=InformerOptions(registry=registry)) as factory:
             factory.informer(PODS)

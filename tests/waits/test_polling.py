@@ -28,8 +28,8 @@ async def test_polling_notices_success_within_five_seconds(after, caplog) -> Non
         completed = now()
         await waiting
         assert now() - completed <= 5.1
-        assert len(server.lists()) <= 3 + after / 5
-        assert len(server.watches()) <= 1 + after / 300
+        assert len(server._list_requests()) <= 3 + after / 5
+        assert len(server._open_watches()) <= 1 + after / 300
     assert caplog.records == []
 
 

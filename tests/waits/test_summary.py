@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import KubeObject, conditions
+from informer._waits.summary import summarize
 from informer.resources import PODS, SECRETS
-from informer.waits.summary import summarize
 from tests.waits.objects import condition
 
 

@@ -32,7 +32,7 @@ async def test_true_condition_ends_the_wait_promptly(samples, seconds, caplog) -
     async with serving_a_job() as (server, api):
         waiting = await begin(api, lambda obj: obj["cpu"], timeout=seconds)
         assert waiting.result()["cpu"] == 1
-        assert not server.watches()
+        assert not server._open_watches()
     assert caplog.records == []
 
 

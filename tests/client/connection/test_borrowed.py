@@ -13,8 +13,8 @@ import pytest
 from aiohttp import web
 
 from informer import ApiError, ConfigError
-from informer.client.connection.borrowed import Borrowed
-from informer.client.http.single_request import request
+from informer._client.connection.borrowed import Borrowed
+from informer._client.http.single_request import request
 from tests.client.connection.test_login import authority, path, plugin, server, status  # noqa: F401 - fixtures
 from tests.clients import official_client, open_client
 from tests.kubeconfigs import NOWHERE, write

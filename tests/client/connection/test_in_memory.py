@@ -18,7 +18,7 @@ import pytest
 from kubernetes_asyncio.client import Configuration
 
 from informer import ApiError, ApiListerWatcher, ConfigError, ListOptions, connect_from_data
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.resources import PODS
 from informer.testing import FakeApiServer
 from tests.kubeconfigs import NOWHERE, Plugin, data, isolate, write
@@ -188,7 +188,7 @@ async def test_ambient_credentials_are_never_sent(
     server.tokens, received = {"ambient"}, set()
 
     async def note(exchange: Any, proceed: Any) -> None:
-        received.add(exchange.bearer_token or "")
+        received.add(exchange._bearer_token or "")
         await proceed()
 
     server.faults.add(lambda _: True, note, times=None)

@@ -12,10 +12,10 @@ from contextlib import AsyncExitStack
 import pytest
 
 from informer import ApiListerWatcher, ConfigError, ListOptions, WatchOptions, connect
-from informer.client.connection import open_sender
-from informer.client.connection.borrowed import Borrowed
-from informer.client.http.api_client import send, with_own_connections
-from informer.client.http.single_request import request
+from informer._client.connection import open_sender
+from informer._client.connection.borrowed import Borrowed
+from informer._client.http.api_client import send, with_own_connections
+from informer._client.http.single_request import request
 from informer.testing import FakeApiServer
 from tests.client.connection.test_login import authority, path, server, status  # noqa: F401 - fixtures
 from tests.clients import SENDERS, official_client
@@ -146,8 +146,8 @@ async def test_missing_token_file_raises_without_leaking_a_password(path):
 IMPORTS = """
 import asyncio, os, sys
 from eviction import Drainer
-from informer.cli.main import main
-from informer.client.connection import kubeconfig
+from informer._cli.main import main
+from informer._client.connection import kubeconfig
 from informer.controller import Manager
 
 async def start():

@@ -21,7 +21,7 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer.client.http.api_client import find_api_client, refusal, send, with_own_connections
+from informer._client.http.api_client import find_api_client, refusal, send, with_own_connections
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_blocking_client, open_client
 from tests.security.tls import Authority

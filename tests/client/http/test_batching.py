@@ -1,4 +1,4 @@
-"""`informer.client.http.batching`: a busy watch is read in batches, a quiet one at once."""
+"""`informer._client.http.batching`: a busy watch is read in batches, a quiet one at once."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from informer import ApiListerWatcher, ListOptions, WatchOptions
-from informer.client.http import batching, transport
-from informer.client.http.body import Body
+from informer._client.http import batching, transport
+from informer._client.http.body import Body
 from informer.testing import FakeApiServer, faults, match
 from tests.support import WIDGETS
 

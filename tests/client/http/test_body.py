@@ -1,4 +1,4 @@
-"""`informer.client.http.body`: reading a response body in chunks, or in lines of any length."""
+"""`informer._client.http.body`: reading a response body in chunks, or in lines of any length."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.client.http import transport
-from informer.client.http.body import Body, Lines
-from informer.core.errors import ApiError, ItemTooLargeError
+from informer._client.http import transport
+from informer._client.http.body import Body, Lines
+from informer._core.errors import ApiError, ItemTooLargeError
 from informer.testing import FakeApiServer, faults, match
-from informer.testing.virtual import run
+from informer.testing._virtual import run
 from tests.security.tls import Authority
 from tests.support import WIDGETS
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from informer import ApiError, ApiListerWatcher, ListOptions, connect
-from informer.client.http.body import Body
+from informer._client.http.body import Body
 from tests.clients import open_client
 from tests.hosts import closing_sockets
 from tests.kubeconfigs import isolate, write

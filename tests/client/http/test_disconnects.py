@@ -16,8 +16,8 @@ import pytest
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
-from informer.client.http import transport
-from informer.client.http.single_request import request
+from informer._client.http import transport
+from informer._client.http.single_request import request
 from informer.resources import SECRETS
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
@@ -40,7 +40,7 @@ async def test_watch_resumes_after_the_session_is_replaced(package: str) -> None
             await old.close()
             server.create(WIDGETS, {"metadata": {"name": "a"}})
             await asyncio.sleep(5)
-            assert (len(informer.lister), len(server.lists())) == (1, 1)
+            assert (len(informer.lister), len(server._list_requests())) == (1, 1)
 
 
 @asynccontextmanager

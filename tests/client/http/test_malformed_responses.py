@@ -11,7 +11,7 @@ import sentry_sdk
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.resources import CONFIG_MAPS
 from tests.client.http.test_disconnects import READERS
 from tests.clients import CLIENTS, open_client

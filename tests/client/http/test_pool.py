@@ -11,9 +11,9 @@ import aiohttp
 import pytest
 
 from informer import ApiError, InformerFactory, Resource, connect
-from informer.client.http import transport
-from informer.client.http.redirects import session_of
-from informer.client.http.single_request import request
+from informer._client.http import transport
+from informer._client.http.redirects import session_of
+from informer._client.http.single_request import request
 from informer.controller import LeaderElector
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client

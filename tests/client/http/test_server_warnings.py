@@ -5,8 +5,8 @@ from __future__ import annotations
 from multidict import CIMultiDict
 
 from informer import ApiListerWatcher, ListOptions, Resource
-from informer.client.http.server_warnings import REMEMBERED, log_warnings
-from informer.client.http.single_request import request
+from informer._client.http.server_warnings import REMEMBERED, log_warnings
+from informer._client.http.single_request import request
 from informer.testing import FakeApiServer, faults, match
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from informer import ApiError, Resource
-from informer.client.http import credentials
-from informer.client.http.single_request import request
+from informer._client.http import credentials
+from informer._client.http.single_request import request
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import open_configured
 

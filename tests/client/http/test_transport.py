@@ -1,4 +1,4 @@
-"""`informer.client.http.transport`: one GET over the caller's client, bounded in time."""
+"""`informer._client.http.transport`: one GET over the caller's client, bounded in time."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from informer.client.http import transport
-from informer.core.errors import ApiError
+from informer._client.http import transport
+from informer._core.errors import ApiError
 from informer.testing import End, FakeApiServer, faults, match
 from tests.client.http.test_body import each, lines_of
 from tests.support import WIDGETS
@@ -258,7 +258,7 @@ async def test_successful_get_reuses_its_connection(server: FakeApiServer) -> No
         for _ in range(2):
             assert json.loads(await fetch(api))["kind"] == "WidgetList"
         assert server.open_connections == 1
-    (first, _) = server.lists(WIDGETS)
+    (first, _) = server._list_requests(WIDGETS)
     assert first.query == {"limit": "5"}
     assert first.headers["accept"] == "application/json"
     assert first.headers["x-test"] == "1"

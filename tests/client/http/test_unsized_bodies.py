@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, closing
 import pytest
 
 from informer import ApiListerWatcher, ListOptions, connect
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from tests.kubeconfigs import isolate, write
 from tests.oidc import Provider, jwt
 from tests.security.tls import Authority

@@ -21,7 +21,7 @@ from unittest import mock
 from attrs import Factory, define, field, frozen
 
 from informer.controller import LeaderElector, Leadership, NotLeaderError
-from informer.controller.leaderelection import elector as leaderelection
+from informer.controller._leaderelection import elector as leaderelection
 from tests.support import Content
 
 Kind: TypeAlias = Literal[

@@ -22,7 +22,7 @@ import pytest
 
 from informer import Resource, connect
 from informer.controller import LeaderElector, Leadership, Manager, NotLeaderError
-from informer.controller.leaderelection import elector as leaderelection
+from informer.controller._leaderelection import elector as leaderelection
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_client
 from tests.processes import finished
@@ -239,7 +239,7 @@ async def slow_answer(exchange: faults.Exchange, proceed: faults.Proceed) -> Non
         await asyncio.sleep(4)
         await send(data)
 
-    exchange.filters.append(hold_back)
+    exchange._filters.append(hold_back)
     await proceed()
 
 

@@ -8,7 +8,7 @@ import pytest
 from kubernetes_asyncio.client import V1ConfigMap
 
 from informer import ApiError, Resource
-from informer.core.errors import is_gone
+from informer._core.errors import is_gone
 from informer.resources import CUSTOM_RESOURCE_DEFINITIONS as CRDS
 from informer.testing import faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, website

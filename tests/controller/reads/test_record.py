@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from informer import Problem
-from informer.core import reads as module
-from informer.core.reads import current_reads
+from informer._core import reads as module
+from informer._core.reads import current_reads
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website
 
 

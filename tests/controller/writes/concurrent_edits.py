@@ -14,7 +14,7 @@ from itertools import count
 from typing import Any
 
 from informer import ApiError, Metadata, Resource
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.controller import Condition, Context
 from tests.controller.managing import managing
 from tests.controller.writes.judge import MERGE

@@ -17,8 +17,8 @@ from unittest.mock import patch
 import pytest
 
 from informer import ApiError, Duration, Metadata, Resource
-from informer.client.http import single_request
-from informer.client.http.single_request import request
+from informer._client.http import single_request
+from informer._client.http.single_request import request
 from informer.testing import faults, match
 from tests.controller.managing import managing
 from tests.models.reading import LIBRARIES, REQUIRED, make

@@ -17,7 +17,7 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions, Resource
-from informer.client.http.single_request import request
+from informer._client.http.single_request import request
 from informer.controller import Condition, Manager
 from tests.controller.operating import CONFIG_MAPS, reference
 

@@ -18,10 +18,10 @@ from typing import Any
 from unittest import mock
 
 from informer import ApiError, KubeObject, Resource
-from informer.client.http import single_request
-from informer.client.http.single_request import request
+from informer._client.http import single_request
+from informer._client.http.single_request import request
+from informer._core.reads import current_reads
 from informer.controller import Condition, Context, RetryError
-from informer.core.reads import current_reads
 from informer.resources import CONFIG_MAPS
 from tests.controller.managing import managing
 from tests.controller.writes.judge import MERGE

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from informer.codec.json_equality import canonical_json
+from informer._codec.json_equality import canonical_json
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website
 
 UNSAFE = "".join(map(chr, [*range(0x7F, 0xA0), 0x2028, 0x2029, 0xFFFE, 0xFFFF]))

@@ -187,7 +187,7 @@ async def test_next_reconcile_sees_the_created_object(server):
             await asyncio.sleep(2 if b'"c-' in data else 0)
             await send(data)
 
-        exchange.filters.append(later)
+        exchange._filters.append(later)
         await proceed()
 
     async def reconcile(_, context):

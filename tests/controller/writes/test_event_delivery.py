@@ -110,7 +110,7 @@ async def test_failing_events_hold_up_neither_others_nor_a_shutdown(server, faul
 
 async def test_pending_events_are_bounded(server, caplog, monkeypatch):
     """When more Events are pending than the limit, the further ones should be dropped and logged."""
-    monkeypatch.setattr("informer.controller.writes.event_delivery._MAX_PENDING", 3)
+    monkeypatch.setattr("informer.controller._writes.event_delivery._MAX_PENDING", 3)
     async with stepping(server) as step:
         await step(saying(*"abcde"))
         await asyncio.sleep(5)

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from informer import checks
-from informer.controller.writes.events import EventRecorder, report_troubles, unreadable
+from informer.controller._writes.events import EventRecorder, report_troubles, unreadable
 from informer.testing import faults, match
 from tests.controller.operating import EVENTS, WEBSITES, operating, website
 from tests.controller.writes.stepping import BROKEN, stepping, warnings

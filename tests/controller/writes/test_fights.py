@@ -7,7 +7,7 @@ import json
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.record.fights import WriteFight, changed_fields, spec_revision
+from informer.controller._writes.record.fights import WriteFight, changed_fields, spec_revision
 from tests.controller.operating import CONFIG_MAPS
 
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from informer.controller.workqueue import Backoff
-from informer.controller.writes.record.history import FIGHT_SECONDS, History, WriteRecord
+from informer.controller._workqueue import Backoff
+from informer.controller._writes.record.history import FIGHT_SECONDS, History, WriteRecord
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, website
 from tests.controller.writes.stepping import after_writes, stepping, warnings
 

@@ -101,7 +101,7 @@ async def test_patch_is_sent_if_the_object_changes_during_the_noop_check(server,
             await send(data)
 
         if meanwhile == "changed after the read":
-            exchange.filters.append(change_first)
+            exchange._filters.append(change_first)
         else:
             server.delete(CONFIG_MAPS, "c", namespace="shop")
         await proceed()

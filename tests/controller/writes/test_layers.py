@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.test_imports import imported_modules, modules
 
-PREFIX = "informer.controller.writes."
+PREFIX = "informer.controller._writes."
 
 # From the ground up. A folder or module may import from the rows above its own, and a folder also from itself.
 LAYERS = [

@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.managed_fields import ListIndex, managers_of
-from informer.controller.writes.migration import transfers
-from informer.controller.writes.noop import server_side_apply
+from informer.controller._writes.managed_fields import ListIndex, managers_of
+from informer.controller._writes.migration import transfers
+from informer.controller._writes.noop import server_side_apply
 
 WORK = {
     "fingerprint": lambda obj, _: server_side_apply.fingerprint(obj, "ours"),

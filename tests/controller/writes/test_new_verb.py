@@ -8,11 +8,11 @@ from itertools import count
 import pytest
 
 from informer import ApiError
-from informer.codec.json_equality import canonical_json
-from informer.controller.writes.encode.body import encode_patch
-from informer.controller.writes.pipeline import execute
-from informer.controller.writes.send.request import Request
-from informer.controller.writes.verb import Verb
+from informer._codec.json_equality import canonical_json
+from informer.controller._writes.encode.body import encode_patch
+from informer.controller._writes.pipeline import execute
+from informer.controller._writes.send.request import Request
+from informer.controller._writes.verb import Verb
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owning, reference, website
 from tests.controller.writes.stepping import after_writes, warnings
 

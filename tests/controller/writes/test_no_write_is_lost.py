@@ -11,7 +11,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerFactory, InformerOptions, KubeObject, Resource, checks
-from informer.controller.writes.noop import server_side_apply
+from informer.controller._writes.noop import server_side_apply
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import (
     CONFIG_MAPS,
@@ -38,7 +38,7 @@ def holding_events(server) -> asyncio.Event:
             await flowing.wait()
             await send(data)
 
-        exchange.filters.append(hold)
+        exchange._filters.append(hold)
         await proceed()
 
     server.faults.add(match("watch"), fault, times=None)

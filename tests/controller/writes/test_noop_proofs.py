@@ -7,8 +7,8 @@ import json
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.managed_fields import StepLookup, manager_name, managers_of
-from informer.controller.writes.noop.server_side_apply import fingerprint, is_unchanged, matches_body
+from informer.controller._writes.managed_fields import StepLookup, manager_name, managers_of
+from informer.controller._writes.noop.server_side_apply import fingerprint, is_unchanged, matches_body
 
 
 def entry(manager, fields, **more):

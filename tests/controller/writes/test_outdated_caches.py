@@ -10,7 +10,7 @@ import pytest
 
 import eviction
 from informer import ApiError
-from informer.client.announcements import Announcement, announce
+from informer._client.announcements import Announcement, announce
 from informer.testing import FakeApiServer, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, config_map, owning, website
 from tests.controller.writes.stepping import BROKEN, stepping

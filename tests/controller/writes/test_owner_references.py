@@ -9,7 +9,7 @@ import pytest
 
 from eviction import Requeue
 from informer import ApiError
-from informer.controller.failures import DeletedError
+from informer.controller._failures import DeletedError
 from informer.testing import faults, match
 from tests.controller.operating import (
     CACHES,

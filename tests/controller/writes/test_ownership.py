@@ -65,7 +65,7 @@ async def test_operator_recognizes_an_object_it_created_before_a_restart(server,
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, adopt=False, owned=owned), setup)
     assert found["data"] == {"a": "new"}
     assert len(writes(server)) <= 4
-    assert len(server.lists(WEBSITES)) <= 2
+    assert len(server._list_requests(WEBSITES)) <= 2
 
 
 async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):

@@ -166,7 +166,7 @@ async def _without_events(exchange, proceed):
     async def drop(_data, _send):
         pass
 
-    exchange.filters.append(drop)
+    exchange._filters.append(drop)
     await proceed()
 
 

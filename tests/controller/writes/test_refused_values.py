@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from informer import ApiError
-from informer.codec.raw_json import MAX_DEPTH
+from informer._codec.raw_json import MAX_DEPTH
 from informer.testing import match
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes.stepping import is_write, stepping

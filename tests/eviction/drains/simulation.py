@@ -14,10 +14,11 @@ from typing import Any
 
 from attrs import define
 
-from eviction.drains.objects import NODES, PODS
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction._drains.objects import NODES, PODS
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import Resource
-from informer.testing import FakeApiServer, StatusError, SubresourceCall, match, virtual
+from informer.testing import FakeApiServer, StatusError, SubresourceCall, match
+from informer.testing import _virtual as virtual
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 
 EVICTION = match("create", PODS, subresource="eviction")

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from eviction import EvictionMetrics, EvictionThrottle, NodeProgress, Requeue, drain
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer.testing import SubresourceCall, faults, match
 from informer.testing.eviction import BUDGETS, budget
 
@@ -537,7 +537,7 @@ async def test_drain_looks_for_a_replacement_only_after_a_recent_eviction(
         await asyncio.sleep(pause)
         assert (await drainer.step("n2")).done  # old replicas are dropped when the drain of any node ends
         assert (await drainer.step("n1")).evicted == ("default/web-1",)
-    assert sum(bool(request.query.get("labelSelector")) for request in server.lists(PODS)) == lists
+    assert sum(bool(request.query.get("labelSelector")) for request in server._list_requests(PODS)) == lists
 
 
 # ---------------------------------------------------------------- volumes

@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from eviction import PodRef
-from eviction.decide.budget import Budget
-from eviction.drains.decide.attempts import Attempts
-from eviction.drains.decide.budget_queue import BudgetQueue, QueueEntry, decide
-from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.pod_state import PENDING, PodState, State
+from eviction._decide.budget import Budget
+from eviction._drains.decide.attempts import Attempts
+from eviction._drains.decide.budget_queue import BudgetQueue, QueueEntry, decide
+from eviction._drains.decide.node_state import NodeState
+from eviction._drains.decide.pod_state import PENDING, PodState, State
 
 NOW = 100.0
 RULES: Any = None

@@ -112,7 +112,7 @@ async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, a
     page = {"kind": "PodList", "metadata": {"resourceVersion": "1", "continue": "again"}, "items": []}
     server.faults.add(match("list", PODS), faults.Answer(200, json.dumps(page)), times=500)
     assert "the server repeats itself" in str(await failing_drain(api, "n0", timeout=30))
-    assert len(server.lists(PODS)) < 50
+    assert len(server._list_requests(PODS)) < 50
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, a
     assert "n0: time is up; 500 InternalError: list pods.v1: etcd is away" in str(
         await failing_drain(api, server.nodes(1))
     )
-    assert len(server.lists(PODS)) <= 20
+    assert len(server._list_requests(PODS)) <= 20
 
 
 @pytest.mark.parametrize("at", [0, 3])
@@ -396,7 +396,7 @@ async def test_blocking_pdb_gets_one_eviction_retry_every_30_seconds(
     began = asyncio.get_running_loop().time()
     await drain(api, nodes)
     assert (server.elapsed, server.refused) == (pytest.approx(250.5), 6 + 8)
-    watches = server.watches()  # a quiet one is renewed
+    watches = server._open_watches()  # a quiet one is renewed
     assert sum(20 < one.time - began < 249 for one in server.requests if one not in watches) == 8
 
 
@@ -656,7 +656,7 @@ async def test_small_drain_reads_only_its_own_pods(server: Simulation, api: Any)
     each node, instead of reading every pod in the cluster.
     """
     await drain(api, server.nodes(3)[:2])
-    asked = {one.query.get("fieldSelector") for one in server.lists(PODS) + server.watches(PODS)}
+    asked = {one.query.get("fieldSelector") for one in server._list_requests(PODS) + server._open_watches(PODS)}
     assert asked == {"spec.nodeName=n0", "spec.nodeName=n1"}
 
 
@@ -667,7 +667,7 @@ async def test_large_drain_bounds_watches_and_connections(server: Simulation, ap
     for node in nodes[::3]:
         server.pod(node)
     await drain(api, nodes, on_progress=lambda _: connections.append(server.open_connections))
-    assert len(server.watches()) <= 6
+    assert len(server._open_watches()) <= 6
     assert max(connections) <= 25
 
 

@@ -11,9 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from eviction import PodRef, drain
-from eviction.decide.budget import Budget
-from eviction.drains.decide import scheduler
-from eviction.drains.decide.known_budgets import KnownBudget, KnownBudgets
+from eviction._decide.budget import Budget
+from eviction._drains.decide import scheduler
+from eviction._drains.decide.known_budgets import KnownBudget, KnownBudgets
 from informer.testing.eviction import BUDGETS, budget
 
 from .simulation import Simulation

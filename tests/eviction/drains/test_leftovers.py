@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from eviction import DrainError, NodeProgress, Requeue, drain, uncordon
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer.testing import faults, match
 
 from .observing import drainer_of, evicted_at, in_seconds

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from eviction import Drainer, NodeProgress, drain
-from eviction.drains.decide.pod_state import MOVES, Event, State
-from eviction.drains.send.volumes import CLAIMS
+from eviction._drains.decide.pod_state import MOVES, Event, State
+from eviction._drains.send.volumes import CLAIMS
 from informer import InformerFactory
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget
@@ -483,7 +483,7 @@ async def test_disable_eviction_deletes_pods_despite_pdbs(
     assert (await drain(api, "n0", disable_eviction=True, dry_run=True)).nodes["n0"].evicted == (f"default/{pod}",)
     assert server.on("n0") == [pod]
     await drain(api, "n0", disable_eviction=True, grace_period=0)
-    assert (server.on("n0"), server.asked, server.lists(BUDGETS)) == ([], [], [])
+    assert (server.on("n0"), server.asked, server._list_requests(BUDGETS)) == ([], [], [])
     last = [one for one in server.requests if one.method == "DELETE"][-1]
     assert json.loads(last.body) == {"preconditions": {"uid": uid}, "gracePeriodSeconds": 1}
     assert ["budgets are bypassed" in line for line in logged(caplog)] == [True, True]

@@ -22,7 +22,7 @@ from eviction import (
     evict_node,
     pods_to_evict,
 )
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import InformerFactory, Resource
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget
@@ -393,7 +393,10 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
     for number, node in enumerate(nodes):
         server.pod(node, stops_after=1 + number, detaches_after=2)
     await drain(api, nodes)
-    assert (server.attached, sum("fieldSelector" not in one.query for one in server.lists(ATTACHMENTS))) == ({}, 1)
+    assert (server.attached, sum("fieldSelector" not in one.query for one in server._list_requests(ATTACHMENTS))) == (
+        {},
+        1,
+    )
 
 
 async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Simulation, api: Any) -> None:

@@ -7,10 +7,10 @@ import math
 import msgspec
 import pytest
 
-from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.options import DrainOptions
-from eviction.drains.decide.replicas import ReplicaTracker
-from eviction.drains.objects import Node, Pod, PodList
+from eviction._drains.decide.node_state import NodeState
+from eviction._drains.decide.options import DrainOptions
+from eviction._drains.decide.replicas import ReplicaTracker
+from eviction._drains.objects import Node, Pod, PodList
 
 OPTIONS = DrainOptions.from_arguments(
     pod_selector="",

@@ -7,7 +7,7 @@ import gc
 
 import pytest
 
-from eviction.drains.decide.pod_state import PodState
+from eviction._drains.decide.pod_state import PodState
 
 from .observing import drainer_of, in_seconds
 from .simulation import PODS

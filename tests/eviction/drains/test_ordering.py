@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from eviction import EvictionThrottle, NodeProgress, drain
-from eviction.drains.decide.scheduler import EvictionScheduler
+from eviction._drains.decide.scheduler import EvictionScheduler
 from informer import Added, Updated
 from informer.testing import match
 from informer.testing.eviction import BUDGETS, budget

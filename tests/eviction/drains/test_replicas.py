@@ -54,7 +54,9 @@ async def test_replacements_are_listed_by_shared_labels(server: Simulation, api:
     for node in nodes[1:]:
         server.edit(server.pod(node), labels={"app": "web", "name": node, "controller-revision-hash": "1"})
     await drain_for(2.5, api, nodes)
-    assert {one.query["labelSelector"] for one in server.lists(PODS) if one.query.get("labelSelector")} == {"app=web"}
+    assert {one.query["labelSelector"] for one in server._list_requests(PODS) if one.query.get("labelSelector")} == {
+        "app=web"
+    }
 
 
 @pytest.mark.parametrize("first", ["has finished", "is evicted"])

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from eviction import DrainError, drain
-from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults, match
 
@@ -120,7 +120,7 @@ async def test_forbidden_attachments_are_not_polled(
     server.later(5, server.attach("n0", "data", 100))
     server.forbid(ATTACHMENTS)
     await drain(api, "n0")
-    assert (server.elapsed, len(server.lists(ATTACHMENTS))) == (6, 2)
+    assert (server.elapsed, len(server._list_requests(ATTACHMENTS))) == (6, 2)
     assert caplog.text.count("right to list volumeattachments") == 1
 
 
@@ -132,4 +132,4 @@ async def test_nodes_share_the_repeated_list_of_attachments(server: Simulation, 
     slow_rejection = faults.Together(faults.Delay(0.1), faults.Answer(403, "forbidden"))
     server.faults.add(match("list", ATTACHMENTS), slow_rejection, times=None)
     await drain(api, nodes)
-    assert len(server.lists(ATTACHMENTS)) == 2
+    assert len(server._list_requests(ATTACHMENTS)) == 2

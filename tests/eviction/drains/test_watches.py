@@ -117,7 +117,7 @@ async def test_many_nodes_share_one_pod_watch(
     """
     api.configuration.connection_pool_maxsize = pool_size
     await drain(api, server.nodes(nodes))
-    assert len({request.query["fieldSelector"] for request in server.watches(PODS)}) == watches
+    assert len({request.query["fieldSelector"] for request in server._open_watches(PODS)}) == watches
 
 
 async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:

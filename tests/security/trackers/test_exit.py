@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from informer.controller import Manager
-from informer.testing import FakeApiServer, virtual
+from informer.testing import FakeApiServer
+from informer.testing import _virtual as virtual
 from tests.security.secrets import ENCODED, SECRETS
 from tests.security.trackers.programs import Model, fail
 from tests.security.trackers.sentry import tracking

@@ -26,7 +26,7 @@ async def test_slow_sync_is_no_event(server, tracker):
     server.faults.add(match(resource=CONFIG_MAPS), Delay(3))
     async with operating(server, idle, owning()) as (_, controller):
         await asyncio.sleep(10)
-        assert controller.started
+        assert controller._started
     assert tracker.events == []
 
 
@@ -40,7 +40,7 @@ async def test_removal_during_a_new_leaders_list_is_no_event(server, tracker):
         await asyncio.sleep(4)
         await manager.factory.remove_informer(informer)
         await asyncio.sleep(5)
-        assert controller.started
+        assert controller._started
     assert tracker.events == []
 
 

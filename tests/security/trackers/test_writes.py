@@ -30,7 +30,7 @@ WRITES = {
     ),
     "edit": lambda context, resource: context.edit(resource, "a", lambda obj: obj | DATA),
     "delete": lambda context, resource: context.delete(resource, "a", foreign=True),
-    "set_finalizer": lambda context, _: context.set_finalizer("example.test/f", present=True),
+    "set_finalizer": lambda context, _: context._set_finalizer("example.test/f", present=True),
 }
 ANY_WRITE = match(when=lambda request: request.method != "GET")
 REJECTION = status_answer(422, "Invalid", f'data[url]: Invalid value: "{ENCODED}": is wrong')

@@ -1,0 +1,164 @@
+"""The time by which a drain must finish. A deadline shortens a requeue, so that the controller runs when time is up.
+
+In this example the drain may take ten seconds, and the throttle asks for a retry in thirty:
+
+>>> from datetime import datetime, timedelta, timezone
+>>> from eviction import Deadline, Requeue
+>>> start = datetime(2026, 1, 1, tzinfo=timezone.utc)
+>>> clock = iter([100.0, 100.0, 110.0, 110.0]).__next__       # the default is time.monotonic
+>>> deadline = Deadline.since(start, 10, now=start, clock=clock)
+>>> deadline.clamp(Requeue.after(30))
+Requeue(delay=10.0)
+>>> deadline.expired, deadline.clamp(Requeue.after(30)) == Requeue.NOW
+(True, True)
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Final, Literal
+
+from attrs import field, frozen
+
+from eviction._decide.arguments import require_clock, require_instance
+from eviction._decide.requeue import Requeue, soonest
+from eviction._decide.seconds import at_least
+
+# An event loop can fire a timer early by up to its clock's resolution. Treat a deadline that is this close as expired.
+# That does not cover coarser timers: uvloop can fire about a millisecond early, so the pass that was scheduled for the
+# deadline may see a little time left, which costs another pass.
+_TICK: Final = 1e-6
+
+_MAX_OVERDUE_DELAY_SECONDS: Final = 30.0
+
+
+@frozen
+class Deadline:
+    """The time by which a drain must finish. Create one with `Deadline.since`; a plain `Deadline()` never expires.
+
+    For ten minutes from now, write `Deadline.since(datetime.now(UTC), 600)`. Create that deadline only once for a
+    drain, because a new one in each reconcile would start the ten minutes again.
+
+    A deadline is a point in time rather than a number of attempts, because attempts can take longer than planned: a
+    two-hour limit that was counted as 360 attempts of 20 s once took eleven hours
+    (gardener/machine-controller-manager#785).
+
+    Store the start time of the drain in an API object, so that the deadline survives a restart. Once created, a
+    `Deadline` uses the monotonic clock, so changes of the wall clock do not affect it.
+
+    Check `expired` before you ask a throttle for a permit. Otherwise a throttled node would hide an expired
+    deadline.
+
+    Raises:
+        TypeError: The constructor was given a timeout, which means nothing without a start.
+    """
+
+    _left: float | None = None
+    _anchor: float | None = None
+    _clock: Callable[[], float] = field(default=time.monotonic, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        if self._anchor is None and self._left:
+            raise TypeError("Deadline() does not take a timeout or a time; use Deadline.since(started_at, seconds)")
+
+    @classmethod
+    def since(
+        cls,
+        started_at: datetime | None,
+        timeout: float | timedelta | None,
+        /,
+        *,
+        zero: Literal["unlimited", "expired"] = "unlimited",
+        now: datetime | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> Deadline:
+        """Return the deadline that expires `timeout` after `started_at`.
+
+        Args:
+            started_at: The start time, with a time zone. None means that the work has not started, so the deadline
+                never expires. If the start is in the future because of clock skew, the full timeout remains.
+            timeout: The time allowed, in seconds or as a timedelta. With None, the deadline never expires.
+            zero: What a timeout of zero means. kubectl and Cluster API treat it as "unlimited". With "expired", a
+                negative timeout is accepted too, so that it can be the time that is left until some moment.
+            now: The current time, with a time zone. The default is the system's time.
+            clock: A function that returns monotonic time in seconds. It measures the time that passes after this
+                call.
+
+        Raises:
+            ValueError: A datetime has no time zone, the timeout is not finite, the timeout is negative although
+                zero means "unlimited", or `zero` has an unknown value.
+            TypeError: `started_at` or `now` is not a datetime, but for example a number or a string.
+        """
+        if zero not in ("unlimited", "expired"):
+            raise ValueError(f'zero must be "unlimited" or "expired", not {zero!r}')
+        lowest = 0.0 if zero == "unlimited" else -math.inf
+        limit = None if timeout is None else at_least(lowest, timeout, "the timeout of Deadline.since")
+        began = None if started_at is None else _utc(started_at, "started_at")
+        present = datetime.now(UTC) if now is None else _utc(now, "now")
+        if began is None or limit is None or (limit == 0 and zero == "unlimited"):
+            return cls(clock=clock)
+        require_clock(clock)
+        return cls(min(limit, limit - (present - began).total_seconds()), clock(), clock)
+
+    @staticmethod
+    def earliest(*deadlines: Deadline) -> Deadline:
+        """Return the deadline that expires first, or `Deadline()` if none of them ever expires."""
+        for deadline in deadlines:
+            require_instance("each of the deadlines", deadline, Deadline, "a Deadline")
+        running = [(left, deadline) for deadline in deadlines if (left := deadline.remaining()) is not None]
+        return min(running, key=lambda pair: pair[0])[1] if running else Deadline()
+
+    @property
+    def expired(self) -> bool:
+        """Whether the deadline has passed."""
+        return self.remaining() == 0
+
+    def remaining(self) -> float | None:
+        """Return the seconds that remain, which is 0 after the deadline, or None if the deadline never expires."""
+        left = self._seconds_left()
+        return None if left is None else max(0.0, left)
+
+    def clamp(self, requeue: Requeue, /) -> Requeue:
+        """Shorten a requeue so that it is due no later than the deadline. A requeue is never made longer.
+
+        `Requeue.DONE` becomes a requeue at the deadline, because no watch event will announce that time is up.
+
+        After the deadline, the delay is at most the time for which the deadline has been overdue, and at most 30 s. A
+        caller who keeps an expired deadline therefore backs off, but is never told `Requeue.DONE`. `PassResults` and
+        controllers run the next pass at once if the deadline has expired during the current one.
+        """
+        left = self._seconds_left()
+        if left is None:
+            return requeue
+        if left <= 0:
+            expired = Requeue(min(abs(left), _MAX_OVERDUE_DELAY_SECONDS), overdue=abs(left))
+            # Keep what other deadlines have recorded in the requeue, so that `floor` does not delay their passes.
+            return soonest(requeue, expired) if isinstance(requeue, Requeue) else expired
+        require_instance("requeue", requeue, Requeue, "a Requeue, such as Requeue.after(seconds)", optional=True)
+        return soonest(requeue, Requeue(left, deadline_in=left))
+
+    def _seconds_left(self) -> float | None:
+        """Return the seconds until the deadline, which are negative after it, or None if it never expires."""
+        if self._left is None:
+            return None
+        # If the clock runs backwards, as a faulty test clock or a restored VM can, do not extend the deadline.
+        left = self._left - max(0.0, self._clock() - (self._anchor or 0.0))
+        return 0.0 if 0 < left <= _TICK else left
+
+
+def _utc(moment: datetime, what: str) -> datetime:
+    if not isinstance(moment, datetime):
+        raise TypeError(
+            f"{what} must be a timezone-aware datetime, not {moment!r:.200}; use datetime.now(UTC),"
+            " or convert the value with datetime.fromtimestamp(seconds, UTC) or datetime.fromisoformat(text)"
+        )
+    # Convert to UTC, because Python subtracts two datetimes of the same zone by their wall-clock values, which is off
+    # by an hour across a daylight saving change.
+    if moment.utcoffset() is None:
+        raise ValueError(
+            f"{what} must have a time zone, but {moment!r} is naive; use an aware datetime such as datetime.now(UTC)"
+        )
+    return moment.astimezone(UTC)

@@ -1,0 +1,56 @@
+"""Decide how long a drain waits for the volumes of an empty node, and whether it may then leave them attached."""
+
+from __future__ import annotations
+
+import enum
+import math
+from datetime import timedelta
+from typing import Final
+
+from attrs import frozen
+
+from eviction._drains.decide.options import limit_seconds
+
+_DEFAULT_SECONDS: Final = 120.0
+"""Without a deadline or a `volume_timeout`, a volume that is still attached after this long fails its node."""
+
+
+class Omitted(enum.Enum):
+    """The default of `volume_timeout`. It cannot be None, which means "no limit"."""
+
+    OMITTED = enum.auto()
+
+    def __repr__(self) -> str:
+        return "<omitted>"
+
+
+OMITTED: Final = Omitted.OMITTED
+
+
+@frozen
+class VolumeWait:
+    """What the caller has said about the wait for volumes.
+
+    Attributes:
+        limit_seconds: The caller's `volume_timeout`, infinity for no limit, or None if the caller has omitted it.
+        accepts_attached: Whether a node counts as drained if a volume is still attached when the wait ends.
+    """
+
+    limit_seconds: float | None
+    accepts_attached: bool
+
+    @classmethod
+    def from_argument(cls, volume_timeout: float | timedelta | Omitted | None, *, strict: bool) -> VolumeWait:
+        """Validate a `volume_timeout`."""
+        if volume_timeout is OMITTED:
+            return cls(None, accepts_attached=False)
+        seconds = limit_seconds(volume_timeout, "volume_timeout")
+        return cls(seconds or math.inf, accepts_attached=seconds is not None and not strict)
+
+    def seconds(self, *, has_deadline: bool, can_see_detach: bool) -> float:
+        """Return how long to wait after the node has become empty. A deadline can end the wait earlier."""
+        if not (has_deadline or can_see_detach or self.accepts_attached):
+            return 0.0  # only a person can change the result, and the wait might never end
+        if self.limit_seconds is not None:
+            return self.limit_seconds
+        return math.inf if has_deadline else _DEFAULT_SECONDS

@@ -1,0 +1,218 @@
+"""`connect` and `connect_from_data`, which create an authenticated client for a cluster.
+
+1. `kubeconfig.py` finds a context in the kubeconfig files, or `in_memory.py` in untrusted content.
+2. From the context's cluster, `route.py` derives the server and proxy, and `tls.py` the SSL context.
+3. From the context's user, `identity.py` gets credentials, with the help of `exec_plugin.py` or `oidc.py` if needed.
+4. `login.py` keeps the credentials and certificates up to date, and `session.py` adds them to each request.
+5. `sender.py` puts that session into a small client, which only serves the library's own requests.
+6. If the program needs an `ApiClient`, `client.py` creates one on the same session. Only this step imports
+   kubernetes-asyncio.
+
+`borrowed.py` replaces steps 1 to 3 with the settings of the official package's blocking client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from typing import TYPE_CHECKING
+
+from informer._client.connection.errors import ConfigError, copy_of
+from informer._client.http.lazy_client import LazyClient
+from informer._core.arguments import wrong_type
+
+if TYPE_CHECKING:
+    from informer._client.connection.client import ConnectedClient
+    from informer._client.connection.kubeconfig import KubeContext
+    from informer._client.connection.login import Login
+    from informer._client.connection.sender import Sender
+
+
+@asynccontextmanager
+async def connect(
+    kubeconfig: str | os.PathLike[str] | None = None, context: str | None = None
+) -> AsyncIterator[ConnectedClient]:
+    """Open a client for the cluster and user that kubectl would use, and renew its credentials while it is open.
+
+    ```python
+    async with informer.connect() as api:
+        pods = await CoreV1Api(api).list_namespaced_pod(api.namespace)
+    ```
+
+    Certificates from `-data` fields or from a plugin are stored in temporary files that only your user can read. With
+    most Linux builds of Python, the private key stays in memory. If no temporary directory is writable, the
+    certificates are loaded from memory, and a `WsApiClient` that is built from this client's `configuration` gets none
+    of them. Error trackers that record local variables, such as Sentry, do not receive your token.
+
+    The TLS certificate of an OIDC issuer is verified against `idp-certificate-authority` or
+    `idp-certificate-authority-data`. If neither is set, it is verified against the system's trust store.
+
+    Renewed OIDC tokens are written back to the kubeconfig. Only the `id-token` and the `refresh-token` change, and the
+    file is replaced atomically with the same mode and owner. If the file cannot be replaced, for example because it is
+    bind-mounted into a container, it is overwritten in place. If something restores an old copy of the file, the client
+    keeps using its newer tokens, and writes them to the file at the next renewal. If you close the client during a
+    renewal, it waits up to 5 s for the issuer's response, so that the new tokens are not lost.
+
+    Args:
+        kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
+            `~/.kube/config` are read. If neither they nor `context` select a context, a pod uses its service
+            account.
+        context: The name of the context to use. The default is the kubeconfig's `current-context`.
+
+    Yields:
+        A kubernetes-asyncio `ApiClient` with two extra attributes: `context`, which is None for a service account,
+        and `namespace`. It has not contacted the API server yet.
+
+    Raises:
+        ConfigError: No configuration was found, or it cannot be used.
+    """
+    # These imports and those of the functions below take 0.3 s and 72 MB, which `import informer` must not pay.
+    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415
+
+    path = _path_of(kubeconfig)
+    async with _open_client(lambda: find_context(path, context)) as api:
+        yield api
+
+
+def connect_from_data(
+    kubeconfig: bytes | str,
+    context: str | None = None,
+    *,
+    allow_exec: bool = False,
+    allow_auth_provider: bool = False,
+    allow_files: bool = False,
+) -> AbstractAsyncContextManager[ConnectedClient]:
+    """Open a client from the content of a kubeconfig, such as one that was read from a Secret.
+
+    ```python
+    content = base64.b64decode(secret["data"]["value"])
+    async with informer.connect_from_data(content) as api:
+        nodes = await CoreV1Api(api).list_node()
+    ```
+
+    The kubeconfig is treated as untrusted. By default it cannot run programs or read local files, and its server only
+    receives the credentials that the kubeconfig itself contains. Nothing is written to disk. The kubeconfig still
+    chooses the server and the proxy, so it can direct requests to any address that this process can reach.
+
+    Because no files are written, three limitations apply:
+
+    - A client certificate is loaded through `/dev/fd`, which Windows lacks. Use a token there.
+    - A `WsApiClient` that is built from this client's `configuration` gets the token, but no CA or client certificate.
+      It can therefore fail to verify the API server.
+    - Renewed OIDC tokens are lost when the process exits.
+
+    Args:
+        kubeconfig: The kubeconfig's YAML or JSON.
+        context: The name of the context to use. The default is the kubeconfig's `current-context`.
+        allow_exec: Allow an `exec` plugin. The kubeconfig can then run any program with this process's privileges.
+        allow_auth_provider: Allow an `auth-provider`. Renewed OIDC tokens are kept in memory only. The `gcp` provider
+            runs a program, so it also needs `allow_exec`.
+        allow_files: Allow fields that name local files, such as `tokenFile`. The kubeconfig can then send any readable
+            token to its server. Relative paths start at the working directory.
+
+    Returns:
+        An asynchronous context manager that yields the same kind of client as `connect`.
+
+    Raises:
+        ConfigError: On entering the block, if the kubeconfig cannot be used or needs something that is not allowed.
+    """
+
+    # A closure keeps the content out of the local variables that error trackers record with a traceback.
+    def find() -> KubeContext:
+        from informer._client.connection.in_memory import find_context_in  # noqa: PLC0415 - as in `connect`
+
+        return find_context_in(
+            kubeconfig, context, allow_exec=allow_exec, allow_auth_provider=allow_auth_provider, allow_files=allow_files
+        )
+
+    return _open_client(find)
+
+
+@asynccontextmanager
+async def open_sender(
+    kubeconfig: str | os.PathLike[str] | None = None, context: str | None = None
+) -> AsyncIterator[Sender]:
+    """Connect like `connect`, but yield a `Sender`, and do not import kubernetes-asyncio.
+
+    Raises:
+        ConfigError: No configuration was found, or it cannot be used. It is not a `ConfigException`.
+    """
+    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
+
+    path = _path_of(kubeconfig)
+    async with _log_in(lambda: find_context(path, context), loader_base=False) as (_, sender):
+        yield sender
+
+
+@asynccontextmanager
+async def open_lazy_client() -> AsyncIterator[LazyClient]:
+    """Connect like `connect()`, but only create the `ApiClient` if the yielded `LazyClient` is asked for it."""
+    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
+
+    loop = asyncio.get_running_loop()
+    async with (
+        _log_in(lambda: find_context(None, None), loader_base=True) as (login, sender),
+        AsyncExitStack() as stack,
+    ):
+
+        def create() -> ConnectedClient:
+            if sender.rest_client.pool_manager.closed or not _is_running(loop):
+                raise RuntimeError(
+                    "with lazy_api=True, the ApiClient can only be created in the event loop of a running manager;"
+                    " read manager.api once inside `async with manager:`"
+                )
+            return _add_api_client(login, sender, stack)
+
+        yield LazyClient(sender, create)
+
+
+@asynccontextmanager
+async def _open_client(find_context: Callable[[], KubeContext]) -> AsyncIterator[ConnectedClient]:
+    async with _log_in(find_context, loader_base=True) as (login, sender), AsyncExitStack() as stack:
+        yield _add_api_client(login, sender, stack)
+
+
+@asynccontextmanager
+async def _log_in(find_context: Callable[[], KubeContext], *, loader_base: bool) -> AsyncIterator[tuple[Login, Sender]]:
+    """Yield a started login and its sender. With `loader_base`, a ConfigError is also a `ConfigException`."""
+    from informer._client.connection.login import Login  # noqa: PLC0415 - as in `connect`
+    from informer._client.connection.sender import logged_in  # noqa: PLC0415
+
+    async with AsyncExitStack() as stack:
+        try:
+            login = Login(find_context())
+            sender = await stack.enter_async_context(logged_in(login))
+        except ConfigError as error:
+            failure = copy_of(error, loader_base=loader_base)
+        else:
+            yield login, sender
+            return
+        # Raise a copy, and outside of the `except` block, to drop the original's traceback. Rich and Sentry record
+        # local variables, and those of its frames hold secrets.
+        raise failure from None
+
+
+def _add_api_client(login: Login, sender: Sender, stack: AsyncExitStack) -> ConnectedClient:
+    """Create an `ApiClient` that shares a sender's login and connections, and is closed with the stack."""
+    from informer._client.connection.client import ConnectedClient  # noqa: PLC0415 - imports kubernetes-asyncio
+
+    api = ConnectedClient(login, sender.rest_client.pool_manager)
+    stack.push_async_callback(api.close)
+    return api
+
+
+def _path_of(kubeconfig: str | os.PathLike[str] | None) -> str | None:
+    try:
+        return None if kubeconfig is None else os.fspath(kubeconfig)
+    except TypeError:
+        raise wrong_type("kubeconfig", kubeconfig, "the path of a file") from None
+
+
+def _is_running(loop: asyncio.AbstractEventLoop) -> bool:
+    """Return whether the calling thread is running this loop."""
+    try:
+        return asyncio.get_running_loop() is loop
+    except RuntimeError:
+        return False

@@ -1,0 +1,138 @@
+"""Sends a request whose response is read as a whole, as controllers, leader election and evictions do."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext, suppress
+from typing import Any
+
+from attrs import frozen
+
+from informer._client.http import api_client, credentials, disconnects, transport
+from informer._client.http.limited import LimitedBody
+from informer._core.errors import AnswerTooLargeError
+from informer._core.portable_timeout import portable
+from informer._listerwatcher import timeouts
+
+_log = logging.getLogger("informer.api")
+
+RESPONSE_BYTES = 32 << 20
+"""The maximum size of a response. By default, the API server stores no object above 1.5 MiB."""
+
+
+@frozen(repr=False)  # No repr, because the body may be a Secret.
+class Reply:
+    """A response from the server. `content` is None for an error response whose body could not be read completely."""
+
+    status: int
+    headers: Mapping[str, str]
+    content: bytes | None
+
+    def checked(self, what: str, *, sensitive: bool = False, path: str = "") -> bytes:
+        """Return the body of a successful response, or raise an ApiError whose message starts with `what`.
+
+        `path` is the request's URL path, which lets `is_gone` check that a 404 is about the requested object.
+        """
+        content = self.content or b""
+        if 200 <= self.status < 300:
+            return content
+        # If a patched object cannot be decoded, the server quotes all of it, twice, and gives the reason at the end.
+        if b"patch: Invalid value: " not in content:
+            content = content[: transport.ERROR_BYTES]
+        raise transport.status_error(what, self.status, content, self.headers, sensitive=sensitive, path=path)
+
+
+async def request(
+    api: Any,
+    method: str,
+    path: str,
+    *,
+    timeout: float | None,  # noqa: ASYNC109 - the error message quotes it
+    body: Mapping[str, Any] | Sequence[Mapping[str, Any]] | bytes | None = None,
+    content_type: str = "application/json",
+    query: Mapping[str, str] | None = None,
+    sensitive: bool = False,
+) -> bytes:
+    """Send a request and return the response body. After a 401, retry once if a new token is available.
+
+    Args:
+        api: An `ApiClient` of either client package.
+        method: The HTTP method.
+        path: The URL path, already percent-encoded.
+        timeout: The number of seconds for the whole response, or None if the caller enforces its own timeout.
+        body: Data to send as JSON, or bytes to send unchanged. Bytes need a content type other than JSON,
+            because the clients would serialize them again.
+        content_type: The content type of the body.
+        query: The query parameters, which the client encodes.
+        sensitive: Whether to remove quotations of the object's content from error messages.
+
+    Raises:
+        ApiError: The server rejected the request, or did not respond in time.
+        AnswerTooLargeError: A successful response is larger than `RESPONSE_BYTES`.
+    """
+    what = f"{method} {path}"
+    with transport.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
+        reply = await exchange(
+            api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
+        )
+    return reply.checked(what, sensitive=sensitive, path=path)
+
+
+async def exchange(
+    api: Any,
+    method: str,
+    path: str,
+    *,
+    timeout: float | None,  # noqa: ASYNC109 - as above
+    body: Mapping[str, Any] | Sequence[Mapping[str, Any]] | bytes | None = None,
+    content_type: str = "application/json",
+    query: Mapping[str, str] | None = None,
+    sensitive: bool = False,
+    on_unauthorized: Callable[[], Awaitable[None]] | None = None,
+) -> Reply:
+    """Send a request like `request`, but return the response whatever its status, and do not wrap client errors.
+
+    If `on_unauthorized` is given, it is awaited after a 401 in place of the default token refresh. The request is
+    then retried once, unless `on_unauthorized` failed.
+    """
+    headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
+
+    async def send() -> Reply:
+        async with nullcontext() if timeout is None else portable(asyncio.timeout(timeout)):
+            response = await api_client.send(
+                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
+            )
+            return Reply(response.status, response.headers, await _read(response, f"{method} {path}"))
+
+    token = credentials.fingerprint(api)
+    reply = await send()
+    if reply.status != 401:
+        return reply
+    if on_unauthorized is not None:
+        try:
+            async with portable(asyncio.timeout(credentials.REFRESH_SECONDS)):
+                await on_unauthorized()
+        except Exception:  # noqa: BLE001 - the caller's function
+            _log.exception("%s %s: on_unauthorized failed", method, path)
+            return reply
+        return await send()  # Always retry, because a renewed certificate does not change the token's fingerprint.
+    with suppress(credentials.NoFreshTokenError):
+        await credentials.refresh(api, token)
+    # Retry only once, because some plugins return a different token every time, even if the server rejects them all.
+    return reply if credentials.fingerprint(api) == token else await send()
+
+
+async def _read(response: Any, what: str) -> bytes | None:
+    content = bytearray()
+    try:
+        with disconnects.reported(response):
+            await LimitedBody(response, RESPONSE_BYTES, what).read_into(content)
+    except BaseException as error:
+        response.close()
+        if response.status < 300 or not isinstance(error, Exception):
+            raise
+        return bytes(content[: transport.ERROR_BYTES]) if isinstance(error, AnswerTooLargeError) else None
+    response.release()
+    return bytes(content)

@@ -1,0 +1,339 @@
+"""The source behind `optional=True`, which treats a resource that is not installed as empty."""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from typing import Any
+
+from attrs import Factory, define, evolve
+
+from informer._client.discovery import CRDS, document
+from informer._client.hints import NotServedHint, similar_plural
+from informer._client.http.single_request import request
+from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._core.errors import ApiError, is_gone, not_served
+from informer._core.objects import KubeObject
+from informer._core.problems import excerpt
+from informer._core.resource import Resource
+from informer._health.status import IN_OTHER_VERSIONS, NOT_INSTALLED, NOT_SERVED
+from informer._listerwatcher import timeouts
+from informer._listerwatcher.protocol import (
+    Bookmark,
+    Deleted,
+    Event,
+    Item,
+    Items,
+    ListOptions,
+    OnItem,
+    Page,
+    WatchOptions,
+    Withheld,
+)
+from informer._listerwatcher.source_info import SourceInfo
+
+_log = logging.getLogger("informer.api")
+
+POLL_SECONDS = 15.0
+"""The interval between checks for a resource that is not installed."""
+_RECHECK_SECONDS = 300.0
+"""The interval between checks whether a missing resource was installed as cluster-scoped, or in another version."""
+_DISCOVERY_SECONDS = 5.0
+"""How long such a check may delay a poll."""
+AGREEMENT_SECONDS = 600.0
+AGREEMENT_ANSWERS = 10
+"""How often in a row, and for how long, the resource must be reported missing before cached objects are dropped.
+
+They are dropped at once if the CRD is confirmed to be gone.
+"""
+_API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
+_CUSTOM_K8S_GROUPS = (".networking.k8s.io", ".storage.k8s.io", "autoscaling.k8s.io")
+"""The suffixes of `k8s.io` groups that are defined by CRDs and not built in, such as the Gateway API's group."""
+
+
+class OptionalListerWatcher:
+    """Wraps a source, and returns an empty list with the version `NOT_INSTALLED` while the resource is not served.
+
+    If the server has the kind in other API versions, the version is `IN_OTHER_VERSIONS` instead.
+
+    A watch from either version polls the server, and fails with 410 once the resource appears. A real watch fails with
+    410 once the resource disappears. In both cases the reflector simply lists again.
+
+    Kubernetes deletes a CRD's objects before it removes the CRD. So if the resource disappears while objects remain,
+    the 404 may come from the older of two API servers during an upgrade (kubernetes#98548). Unless the CRD is
+    confirmed to be gone, that 404 is at first reported as an error, so the reflector keeps the objects and retries
+    on new connections.
+    """
+
+    def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
+        self.resource = source.resource
+        self.shard = source.shard
+        self.metadata_only = source.metadata_only
+        self._info = SourceInfo.of(source)
+        self.selects = source.selects
+        self._source = source
+        self._api = api
+        self._hint = NotServedHint(api, source.resource)
+        self._recheck_at = 0.0
+        self._placeholder_version = NOT_INSTALLED
+        self._installed: bool | None = None
+        self._present = _Keys()
+        self._denied_at: builtins.list[float] = []
+
+    async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
+        """Fetch one page, or return an empty page if the resource is not installed."""
+        if options.resource_version in NOT_SERVED:
+            options = evolve(options, resource_version="")
+        items: Items[KubeObject] = []
+        hand_on = items.append if on_item is None else on_item
+
+        def add(item: Item[KubeObject] | Withheld) -> None:
+            self._present.add(item.key)
+            hand_on(item)
+
+        if not options.continue_token:
+            self._present.begin_list()
+        try:
+            page = await self._source.list(options, on_item=add)
+        except ApiError as error:
+            if options.continue_token:  # Returning an empty last page would publish a partial list as complete.
+                raise
+            await self._require_not_installed(error)
+            return Page([], self._placeholder_version)
+        self._found()
+        if not page.continue_token:
+            self._present.end_list()
+        return evolve(page, items=items)
+
+    @asynccontextmanager
+    async def watch(self, options: WatchOptions, /) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
+        """Open a watch. If the resource is not installed, poll for it instead, and yield only bookmarks."""
+        async with AsyncExitStack() as stack:
+            if options.resource_version in NOT_SERVED:
+                await self._expire_if_installed(options)
+            else:
+                try:
+                    events = await stack.enter_async_context(self._source.watch(options))
+                except ApiError as error:
+                    await self._require_not_installed(error)
+                    if not options.send_initial_events:
+                        raise ApiError(f"{self.resource} was uninstalled", status=410) from None
+                else:
+                    self._found()
+                    yield await stack.enter_async_context(aclosing(self._follow(events, options)))
+                    return
+            yield await stack.enter_async_context(aclosing(self._poll(options)))
+
+    async def _follow(
+        self, events: AsyncIterator[Event[KubeObject]], options: WatchOptions
+    ) -> AsyncGenerator[Event[KubeObject], None]:
+        if options.send_initial_events:
+            self._present.begin_list()
+        async for event in events:
+            if isinstance(event, Deleted):
+                self._present.discard(event.key)
+            elif not isinstance(event, Bookmark):
+                self._present.add(event.key)
+            elif event.initial_events_end and options.send_initial_events:
+                self._present.end_list()
+            yield event
+
+    async def _poll(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject], None]:
+        if options.send_initial_events:
+            yield Bookmark(self._placeholder_version, initial_events_end=True)
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            await self._expire_if_installed(options)
+            yield Bookmark(self._placeholder_version)
+
+    async def _expire_if_installed(self, options: WatchOptions) -> None:
+        page = await self.list(ListOptions(resource_version="", limit=1, request_timeout=options.request_timeout))
+        if page.resource_version not in NOT_SERVED:
+            raise ApiError(f"{self.resource} was installed", status=410)
+
+    def _found(self) -> None:
+        if self._installed is False:
+            _log.info("%s is installed now", self.resource)
+        self._installed = True
+        self._denied_at.clear()
+
+    async def _require_not_installed(self, error: ApiError) -> None:
+        """Return if the error means that the resource is not installed, and otherwise raise.
+
+        A 404 alone proves nothing, because an API server that is starting and a proxy that has lost its route also
+        respond with it. Wrongly returning an empty list would tell every handler that all objects were deleted. So
+        the first 404 must be confirmed by discovery, and if objects are cached, also by the absence of the CRD or by
+        `_require_agreement`.
+        """
+        if error.status != 404:
+            raise error
+        now = asyncio.get_running_loop().time()
+        if self._installed is False:
+            if now >= self._recheck_at:
+                await self._require_right_scope(error)
+                await self._recheck_versions()
+                self._recheck_at = now + _RECHECK_SECONDS
+            return
+        try:
+            served = await _served_plurals(self._api, self.resource, every_version=bool(self._present.keys))
+        except ApiError as cause:
+            raise ApiError(f"{error}; the server cannot say if the kind is installed: {cause}") from None
+        versions = [version for version, plurals in served.items() if self.resource.plural in plurals]
+        if self.resource.version in versions:
+            self._denied_at.clear()
+            await self._require_right_scope(error)
+            raise ApiError(f"{error}, although the server's discovery has the kind")
+        others = f"the server has it only as {excerpt(', '.join(versions))}"
+        # The objects still exist under another version, so they must not look deleted.
+        if versions and self._installed:
+            raise not_served(f"{self.resource} is no longer served; {others}", reason=error.reason)
+        if self._present.keys and not await _definition_is_gone(self._api, self.resource):
+            self._require_agreement(error)
+        level = logging.WARNING if versions else logging.INFO
+        text = "%s is not installed%s; its informer is empty until it is"
+        _log.log(level, text, self.resource, f" ({others})" if versions else "")
+        if not versions and (similar := similar_plural(self.resource.plural, served.get(self.resource.version, ()))):
+            _log.info(
+                "%s may be misspelled. The server does have %s: check the plural", self.resource, excerpt(similar)
+            )
+        self._installed = False
+        self._present = _Keys()
+        self._placeholder_version = IN_OTHER_VERSIONS if versions else NOT_INSTALLED
+        self._recheck_at = now + _RECHECK_SECONDS
+
+    async def _recheck_versions(self) -> None:
+        """Find out whether other API versions have gained or lost the kind. If discovery fails, assume no change."""
+        with suppress(ApiError, TimeoutError):
+            async with asyncio.timeout(_DISCOVERY_SECONDS):
+                served = await _served_plurals(self._api, self.resource, every_version=False)
+            is_served = any(self.resource.plural in plurals for plurals in served.values())
+            self._placeholder_version = IN_OTHER_VERSIONS if is_served else NOT_INSTALLED
+
+    async def _require_right_scope(self, error: ApiError) -> None:
+        """Raise the 404 with a hint if it comes from requesting a cluster-scoped resource in a namespace."""
+        if self._info.origin.namespace and await _is_cluster_scoped(self._api, self.resource):
+            await self._hint.add_to(error)
+            raise error
+
+    def _require_agreement(self, error: ApiError) -> None:
+        """Raise until the resource has been reported missing often enough and for long enough.
+
+        The error has no status code, because a 404 would make the reflector discard its resource version and list
+        again.
+        """
+        times = self._denied_at
+        times.append(asyncio.get_running_loop().time())
+        if len(times) < AGREEMENT_ANSWERS or times[-1] - times[0] < AGREEMENT_SECONDS:
+            raise ApiError(
+                f"{error}; this API server lacks the kind, but another may have it. Its objects stay in the cache unless"
+                f" every answer for {AGREEMENT_SECONDS / 60:g} minutes says the same"
+            )
+
+
+@define
+class _Keys:
+    """The keys of the objects that this source has delivered and has not seen deleted."""
+
+    keys: set[str] = Factory(set)
+    _listed: set[str] | None = None
+
+    def begin_list(self) -> None:
+        self._listed = set()
+
+    def end_list(self) -> None:
+        if self._listed is not None:
+            self.keys, self._listed = self._listed, None
+
+    def add(self, key: str) -> None:
+        self.keys.add(key)
+        if self._listed is not None:
+            self._listed.add(key)
+
+    def discard(self, key: str) -> None:
+        self.keys.discard(key)
+        if self._listed is not None:
+            self._listed.discard(key)
+
+
+async def _is_cluster_scoped(api: CallsApi, resource: Resource) -> bool:
+    """Return whether discovery lists the resource as cluster-scoped. Return False if discovery cannot be read."""
+    root = "/apis" if resource.group else "/api"
+    try:
+        async with asyncio.timeout(_DISCOVERY_SECONDS):
+            kinds = _entries(await document(api, f"{root}/{resource.api_version}"), "resources")
+    except (ApiError, TimeoutError):
+        return False
+    return any(kind.get("name") == resource.plural and kind.get("namespaced") is False for kind in kinds)
+
+
+async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
+    """Return whether the resource needs a CRD or an APIService, and neither exists.
+
+    Both are stored in etcd, so every API server gives the same result, whatever its version.
+    """
+    group = resource.group
+    if "." not in group or (group.endswith(".k8s.io") and not group.endswith(_CUSTOM_K8S_GROUPS)):
+        return False  # The group may be built into a newer API server, without any CRD.
+    name = f"{resource.plural}.{group}"
+    try:
+        await document(api, f"{CRDS}/{name}")
+    except ApiError as error:
+        if not is_gone(error, name):
+            return False
+    else:
+        return False
+    try:
+        spec = (await document(api, f"{_API_SERVICES}/{resource.version}.{group}")).get("spec")
+    except ApiError as error:
+        return error.status == 404  # Not `is_gone`: a server without the APIService resource has none either.
+    # An APIService without a `service` is registered automatically for the group's other CRDs, and serves nothing
+    # itself.
+    return isinstance(spec, dict) and not spec.get("service")
+
+
+async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
+    """Return the plurals that the server serves in each version of the resource's group.
+
+    Args:
+        api: The client.
+        resource: The resource whose group is read.
+        every_version: Require discovery to work for the group's other versions too. An uninstalled add-on can leave a
+            dead APIService for one of them, which matters only if the cache has objects that might be served there.
+
+    Raises:
+        ApiError: The server is not ready, or a required discovery document cannot be read.
+    """
+    try:
+        await request(api, "GET", "/readyz", timeout=timeouts.ONE_OBJECT)
+    except ApiError as error:
+        if error.status not in {403, 404}:  # A gateway may forbid or hide `/readyz`.
+            raise
+    versions = ["v1"]
+    if resource.group:
+        listed = _entries(await document(api, "/apis"), "groups")
+        groups = [group for group in listed if group.get("name") == resource.group]
+        versions = [str(one.get("version")) for group in groups for one in _entries(group, "versions")]
+    root = f"/apis/{resource.group}" if resource.group else "/api"
+    served = {}
+    for version in versions:
+        try:
+            kinds = _entries(await document(api, f"{root}/{version}"), "resources")
+        except ApiError:
+            if every_version or version == resource.version:
+                raise
+        else:
+            served[version] = [str(kind.get("name")) for kind in kinds]
+    return served
+
+
+def _entries(found: Mapping[str, Any], member: str) -> Sequence[Mapping[str, Any]]:
+    """Return a list field of a discovery document. Raise if it is malformed: treating it as empty would empty the
+    cache.
+    """
+    entries = (found[member] or []) if member in found else None
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
+        raise ApiError(f"its discovery has no list of {member}")
+    return entries

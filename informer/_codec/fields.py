@@ -1,0 +1,315 @@
+"""Validates and reads selected fields of an object without decoding the rest.
+
+`Projection` is the fast path. It compiles the field paths of all checks into one msgspec decoder that skips every
+other field. One pass takes about 4 µs for a pod of 5.5 kB, regardless of the number of fields. Searching for the
+field names with `bytes.find` would take 7 µs and would not detect invalid JSON.
+
+A `Projection` only reports whether all fields are valid. If they may not be, the slower `find` locates the values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from operator import attrgetter
+from typing import Any, TypeAlias
+
+import msgspec
+from attrs import define, field, frozen
+from msgspec import Raw
+
+from informer._codec.raw_json import DECODE_ERRORS
+
+# A field path. None stands for `[*]`, which is every item of a list or every value of a map.
+Steps: TypeAlias = tuple[str | None, ...]
+ValueValidator: TypeAlias = Callable[[bytes], str | None]
+
+_REMEMBERED = 256
+_SHORT = 64
+_ABSENT = Raw(b"")
+
+_members = msgspec.json.Decoder(dict[str, Raw]).decode
+_elements = msgspec.json.Decoder(list[Raw]).decode
+_members_or_elements = msgspec.json.Decoder(dict[str, Raw] | list[Raw]).decode
+
+
+@define
+class _Node:
+    """A node in a tree of field paths. It has either validators (`rules`), named children (`below`) or `[*]` (`each`)."""
+
+    rules: list[ValueValidator] = field(factory=list)
+    below: dict[str, _Node] = field(factory=dict)
+    each: _Node | None = None
+    accepted: set[bytes] = field(factory=set)
+
+    def add(self, steps: Steps, rule: ValueValidator) -> bool:
+        """Add a validator at a path. Return False on a conflict, such as `limits.cpu` when `limits[*]` is present."""
+        if not steps:
+            if self.below or self.each:
+                return False
+            self.rules.append(rule)
+            return True
+        if self.rules:
+            return False
+        step, rest = steps[0], steps[1:]
+        if step is None:
+            if self.below:
+                return False
+            self.each = self.each or _Node()
+            return self.each.add(rest, rule)
+        if self.each:
+            return False
+        return self.below.setdefault(step, _Node()).add(rest, rule)
+
+    def fine(self, value: Any) -> bool:
+        if self.rules:
+            return self.accepts(bytes(value))
+        if value is None:
+            return True
+        if self.each is not None:
+            each = self.each
+            return all(each.fine(item) for item in (value.values() if isinstance(value, dict) else value))
+        return all(node.fine(getattr(value, f"f{i}")) for i, node in enumerate(self.below.values()))
+
+    def accepts(self, text: bytes) -> bool:
+        if not text or text in self.accepted:  # an absent field is no problem
+            return True
+        if any(rule(text) is not None for rule in self.rules):
+            return False
+        if len(text) <= _SHORT:
+            _remember(self.accepted, text)
+        return True
+
+    def decoded(self) -> Any:
+        """Return the type that msgspec should decode this node's value into."""
+        if self.rules:
+            return Raw
+        if self.each is not None:
+            item = self.each.decoded()
+            return list[item] | dict[str, item] | None  # type: ignore[valid-type]  # types are made here, not checked
+        fields: list[Any] = []
+        names: dict[str, str] = {}
+        for i, (name, node) in enumerate(self.below.items()):
+            kind = node.decoded()
+            default: Any = _ABSENT if node.rules else None
+            if node.below:
+                # Default an absent parent to an empty struct, so that attribute access down to a leaf succeeds.
+                default, kind = kind(), kind | None
+            fields.append((f"f{i}", kind, default))
+            names[f"f{i}"] = name
+        return msgspec.defstruct("Projected", fields, rename=names, gc=False, frozen=True)
+
+    def plain_leaves(self, prefix: str = "") -> Iterator[tuple[str, _Node]]:
+        """Yield each leaf and each `[*]` node that is not below another `[*]`, with its dotted attribute path."""
+        for i, node in enumerate(self.below.values()):
+            path = f"{prefix}f{i}"
+            if node.rules or node.each is not None:
+                yield path, node
+            else:
+                yield from node.plain_leaves(f"{path}.")
+
+
+class _Tree:
+    """A tree of field paths that do not conflict, and the msgspec decoder compiled from it."""
+
+    def __init__(self) -> None:
+        self.root = _Node()
+
+    def compile(self) -> None:
+        self._decode = msgspec.json.Decoder(self.root.decoded()).decode
+        found = dict(self.root.plain_leaves())
+        leaves = {path: node for path, node in found.items() if node.rules}
+        self._leaves = [*leaves.values()]
+        self._values: Callable[[Any], tuple[Raw, ...]] = lambda _: ()
+        if leaves:  # `attrgetter` returns a tuple only for several names, so a single leaf is passed twice.
+            self._values = attrgetter(*leaves) if len(leaves) > 1 else attrgetter(*leaves, *leaves)
+        self._others = [(attrgetter(path), node) for path, node in found.items() if not node.rules]
+        self._accepted: set[bytes] = set()
+
+    def passes(self, raw: bytes) -> bool:
+        try:
+            found = self._decode(raw)
+            values = self._values(found)
+            # Nearly all objects have the same few values, so remember the valid combinations. Walking the tree instead
+            # makes a listed object with two checks 10 % more expensive. The joined key is unambiguous because JSON
+            # values are self-delimiting and none starts with NUL.
+            together = b"\0".join(values)
+            if together not in self._accepted and not self._accepts(values, together):
+                return False
+            # An explicit loop, because a generator expression would cost as much as the decoding.
+            for get, node in self._others:
+                if not node.fine(get(found)):
+                    return False
+        except Exception:  # noqa: BLE001 - a parent is null, the JSON is invalid, or a user's rule raised
+            return False
+        return True
+
+    def _accepts(self, values: tuple[Raw, ...], together: bytes) -> bool:
+        for node, value in zip(self._leaves, values, strict=False):
+            if not node.accepts(bytes(value)):
+                return False
+        if len(together) <= _SHORT * len(values):
+            _remember(self._accepted, together)
+        return True
+
+
+def _remember(accepted: set[bytes], text: bytes) -> None:
+    """Add a valid value to a bounded cache. Most objects of a kind share the same few values."""
+    if len(accepted) >= _REMEMBERED:
+        accepted.clear()
+    accepted.add(text)
+
+
+class Projection:
+    """Validates several fields of an object, usually in a single pass over its JSON.
+
+    Args:
+        fields: Pairs of a field path and a validator. A validator takes the field's JSON and returns why it is
+            invalid, or None. It must be deterministic, because valid values are cached.
+    """
+
+    def __init__(self, fields: Iterable[tuple[Steps, ValueValidator]]) -> None:
+        self._trees: list[_Tree] = []
+        for steps, rule in fields:
+            # One tree usually suffices. Conflicting paths, such as `limits.cpu` and `limits[*]`, need another.
+            if not any(tree.root.add(steps, rule) for tree in self._trees):
+                self._trees.append(_Tree())
+                self._trees[-1].root.add(steps, rule)
+        for tree in self._trees:
+            tree.compile()
+
+    def passes(self, raw: bytes) -> bool:
+        """Return True if every field is certainly valid, and False if the object needs the full checks."""
+        for tree in self._trees:  # noqa: SIM110
+            if not tree.passes(raw):
+                return False
+        return True
+
+
+@frozen
+class Found:
+    """A value that `find` has located.
+
+    Attributes:
+        path: The concrete field path.
+        raw: The value's JSON.
+        wanted: Empty for a value at the requested path. For a parent of the wrong type, the type that the path
+            needs.
+    """
+
+    path: tuple[str | int, ...]
+    raw: bytes
+    wanted: str = ""
+
+
+def find(raw: bytes, steps: Steps, *, absent: bool = False) -> Iterator[Found]:
+    """Yield every value at a path, and every non-null parent whose type prevents following the path.
+
+    With `absent`, a field that is missing from an existing parent is also yielded, with empty `raw`.
+
+    Raises:
+        ValueError: The input is not valid JSON.
+    """
+    yield from _descend((), raw, steps, absent=absent)
+
+
+def _descend(path: tuple[str | int, ...], raw: bytes, steps: Steps, *, absent: bool) -> Iterator[Found]:
+    if not steps:
+        yield Found(path, raw)
+        return
+    if path and raw == b"null":
+        return
+    step, rest = steps[0], steps[1:]
+    opening = raw[:1]
+    if opening == b"{":
+        members = object_members(raw)
+        if absent and not rest and step is not None:
+            members.setdefault(step, b"")
+        for name in members if step is None else [step] if step in members else []:
+            yield from _descend((*path, name), members[name], rest, absent=absent)
+    elif opening == b"[" and step is None:
+        for i, element in enumerate(list_elements(raw)):
+            yield from _descend((*path, i), element, rest, absent=absent)
+    else:
+        yield Found(path, raw, "a list or an object" if step is None else "an object")
+
+
+def object_members(raw: bytes) -> dict[str, bytes]:
+    """Return the undecoded fields of a JSON object.
+
+    Raises:
+        ValueError: The input is not a valid JSON object.
+    """
+    try:
+        return {name: bytes(member) for name, member in _members(raw).items()}
+    except DECODE_ERRORS as error:
+        raise ValueError(f"not readable as JSON: {error}") from None
+
+
+def list_elements(raw: bytes) -> Sequence[bytes]:
+    """Return the undecoded elements of a JSON list.
+
+    Raises:
+        ValueError: The input is not a valid JSON list.
+    """
+    try:
+        return [bytes(element) for element in _elements(raw)]
+    except DECODE_ERRORS as error:
+        raise ValueError(f"not readable as JSON: {error}") from None
+
+
+def value_at(raw: bytes, path: Iterable[str | int]) -> bytes | None:
+    """Return the JSON at a concrete path, or None if the path does not exist or the input cannot be parsed."""
+    return Values(raw).at(path)
+
+
+class Values:
+    """Looks up many paths in one JSON value, and parses each object and list on the way only once."""
+
+    def __init__(self, raw: bytes) -> None:
+        self._raw = Raw(raw)
+        self._parts: dict[tuple[str | int, ...], Any] = {}  # by path; a `Raw` is a view, so nothing is copied
+
+    def at(self, path: Iterable[str | int]) -> bytes | None:
+        """Return the JSON at a concrete path, or None if the path does not exist or the input cannot be parsed."""
+        value = self._find(path)
+        return None if value is None else bytes(value)
+
+    def first_byte(self, path: Iterable[str | int]) -> bytes:
+        """Return the first byte of the JSON at a path, or empty bytes if there is none. This copies no large value."""
+        value = self._find(path)
+        return b"" if value is None else bytes(memoryview(value)[:1])
+
+    def _find(self, path: Iterable[str | int]) -> Raw | None:
+        value = self._raw
+        parent: tuple[str | int, ...] = ()
+        for part in path:
+            if parent not in self._parts:
+                self._parts[parent] = _split(value)
+            try:
+                value = self._parts[parent][part]
+            except (LookupError, TypeError):
+                return None
+            parent += (part,)
+        return value
+
+
+def _split(value: Raw) -> dict[str, Raw] | list[Raw] | None:
+    try:
+        parts: dict[str, Raw] | list[Raw] = _members_or_elements(value)
+    except DECODE_ERRORS:
+        return None
+    return parts
+
+
+def replaced(raw: bytes, path: Sequence[str | int], value: bytes) -> bytes:
+    """Return a copy of the JSON in which the value at a concrete path is replaced.
+
+    Raises:
+        ValueError, LookupError: The path does not exist.
+    """
+    if not path:
+        return value
+    part, rest = path[0], path[1:]
+    parts: Any = _elements(raw) if isinstance(part, int) else _members(raw)
+    parts[part] = Raw(replaced(bytes(parts[part]), rest, value))
+    return msgspec.json.encode(parts)

@@ -1,0 +1,201 @@
+"""`Problem`, which describes one invalid field of an object, and helpers that make untrusted strings safe to log."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Literal, TypeAlias, get_args
+
+from attrs import evolve, field, frozen
+
+from informer._core.arguments import require_iterable, require_string
+from informer._core.masking import MASK, mask_credentials, mask_value
+
+Path: TypeAlias = tuple[str | int, ...]
+JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
+
+REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
+
+# The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
+# fix commands need no escaping.
+A_DURATION = "a duration such as 10m"
+# The example names the use of each unit, because the API server would accept a storage size of 500m as half a byte.
+A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"
+A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
+A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
+FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
+
+_VALUE_LIMIT = 120
+_REASON_LIMIT = 400
+# Matches a JSON escape such as `\u003c`, which Go writes for `<`, `>` and `&`. The last alternative consumes other
+# escapes, so that the text after an escaped backslash is not mistaken for an escape.
+_ESCAPE = re.compile(r"\\(?:u00([2-7][0-9a-fA-F])|.)", re.DOTALL)
+# Longer input is not unescaped: it would be truncated even if it consisted only of six-character escapes.
+_DECODED = 6 * _VALUE_LIMIT
+
+
+def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
+    """Return a string as one line of printable ASCII, truncated after `limit` characters.
+
+    Other characters become JSON escapes, because they could reverse the text direction or imitate other characters.
+    JSON that needs no truncation therefore keeps its meaning.
+    """
+    head = text[:limit]
+    if not (head.isascii() and head.isprintable()):
+        head = "".join(c if " " <= c <= "~" else json.dumps(c).strip('"') for c in head).replace("\x7f", "\\u007f")
+    if len(text) <= limit and len(head) <= limit:
+        return head
+    return f"{head[:limit]}... ({len(text)} characters)"
+
+
+def _path(parts: Iterable[str | int]) -> Path:
+    """Convert a path to a tuple. Validate it, so that a wrong path fails in the check and not later in the logging
+    code.
+    """
+    require_iterable("path", parts)
+    path = tuple(parts)
+    if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
+        raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
+    return path
+
+
+def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
+    """Return the names of JSON types as a tuple without duplicates.
+
+    Raises:
+        ValueError: A name is not that of a JSON type.
+    """
+    require_iterable("expected_types", names)
+    types = tuple(dict.fromkeys(names))
+    if not all(name in get_args(JsonType) for name in types):
+        raise ValueError(f"expected_types is a tuple of some of {get_args(JsonType)}, not {excerpt(repr(names))}")
+    return types
+
+
+def are_plain(values: Iterable[object]) -> bool:
+    """Return whether all values are strings that need no escaping in JSON, as `Problem.expected_is_plain` requires."""
+    return all(isinstance(value, str) and value.isprintable() and not {'"', "\\"} & set(value) for value in values)
+
+
+def readable(text: str) -> str:
+    """Replace needless Unicode escapes of printable ASCII in JSON with their characters. Long input is unchanged."""
+    return _ESCAPE.sub(_readable, text) if len(text) <= _DECODED else text
+
+
+def _short_value(text: str) -> str:
+    require_string("the value of a Problem", text)
+    return excerpt(readable(mask_value(text)))
+
+
+def _readable(escape: re.Match[str]) -> str:
+    """Return the character for an escape that JSON does not require, and any other escape unchanged."""
+    character = chr(int(escape[1], 16)) if escape[1] else ""
+    return character if character.isprintable() and character not in {"", '"', "\\"} else escape[0]
+
+
+def _short_reason(text: str) -> str:
+    require_string("each of reason, expected and no_command", text)
+    return excerpt(text, _REASON_LIMIT)
+
+
+def _masked_reason(text: str) -> str:
+    require_string("each of reason, expected and no_command", text)
+    return _short_reason(mask_credentials(text))
+
+
+@frozen
+class Problem:
+    """One invalid field of an object, as reported by a check or a decoder.
+
+    The constructor makes the strings safe to log. It truncates them, escapes unprintable characters, masks the
+    credentials of a URL, and drops the contents of an object or a list.
+
+    Attributes:
+        path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
+            field.
+        value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, the value of a secret field is `***`,
+            and a long value is truncated. Empty if the field is missing or unknown, or if the resource is sensitive.
+        reason: Why the value is invalid.
+        expected: A short description of a valid value, such as `a duration such as 10m`.
+        expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown in an
+            Event, for a secret field, or for a sensitive resource.
+        expected_types: The JSON types that a valid value can have, such as `("integer",)`, or empty if unknown. With
+            `("string",)`, the fix command quotes the new value.
+        no_command: If replacing the value is not the right fix, the reason why. No fix command is then offered for
+            this field. It is set automatically if the value is a non-empty list or object of an expected type,
+            because replacing it would also discard its valid contents.
+        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters,
+            as the values of a typical enum are. If so, and `expected_types` is `("string",)`, the log shows a short
+            `kubectl patch` command instead of `kubectl edit`.
+
+    Raises:
+        TypeError: `path` is a single string, or contains something other than strings and integers.
+        ValueError: `expected_types` contains a name that is not a JSON type.
+    """
+
+    path: Path = field(converter=_path)
+    value: str = field(converter=_short_value)
+    reason: str = field(converter=_masked_reason)
+    expected: str = field(default="", converter=_short_reason)
+    expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
+    no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
+    expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        whole = {"{": "object", "[": "array"}.get(self.value[:1])
+        if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
+            object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
+
+    @property
+    def path_text(self) -> str:
+        """The field path as a string, such as `spec.groups[1].tenant` or `spec.limits["example.test/gpu"]`."""
+        return path_text(self.path)
+
+    def __str__(self) -> str:
+        shown = self.path_text + (f" is {self.value}" if self.value else "")
+        text = f"{excerpt(shown, _REASON_LIMIT)}: {self.reason}" if shown else self.reason
+        return f"{text} (expected: {self.expected})" if self.expected else text
+
+
+def as_secret(problem: Problem) -> Problem:
+    """Return a problem of a field that is declared secret. The reason is hidden too, because it may quote the value."""
+    is_container = problem.value.startswith(("{", "["))  # a fix command needs to know that, and it shows nothing
+    return concealed(problem, problem.value if is_container else MASK, "the value is refused (not shown: it is secret)")
+
+
+def concealed(problem: Problem, value: str, reason: str) -> Problem:
+    """Return a problem with another value and reason, and without anything else that may depend on the object."""
+    return evolve(
+        problem, value=value, reason=reason, expected=problem.expected if problem.expected_is_constant else ""
+    )
+
+
+class KnownBadProblem(Problem):
+    """The problem of `checks.known_bad`. Its class identifies it, even if a user's function wraps the check."""
+
+    __slots__ = ()
+
+
+def is_known_bad(problems: Iterable[Problem]) -> bool:
+    """Return whether an object with these problems was taken out of service by its key."""
+    return any(isinstance(problem, KnownBadProblem) for problem in problems)
+
+
+_PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")
+
+
+def path_text(path: Iterable[str | int | None]) -> str:
+    """Format a field path. A name with special characters is quoted in brackets, and None becomes `[*]`."""
+    text = ""
+    for part in path:
+        if part is None:
+            text += "[*]"
+        elif isinstance(part, int):
+            text += f"[{part}]"
+        elif _PLAIN_NAME.fullmatch(part):
+            text += f".{part}" if text else part
+        else:
+            text += f"[{json.dumps(part)}]".replace("\x7f", "\\u007f")
+    return text

@@ -1,0 +1,171 @@
+"""`Reads`, the record of what one reconcile has read: its argument, and the results of `Context.get` and of listers.
+
+A write consults this record to learn what the caller can have known. Listers find it through the context variable
+`current_reads`, so it includes the reads of the tasks and threads that the reconcile starts.
+
+Most reconciles never consult the record. A listing is therefore kept by reference, at a cost that does not depend on its
+size, and is indexed by key only when a write asks about its resource.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextvars import ContextVar
+from typing import NamedTuple, Protocol
+
+from informer._core.objects import KubeObject
+from informer._core.quarantined import QuarantinedObject
+from informer._core.resource import Resource
+from informer._core.selectors import compile_label_selector
+
+_MAX_STATES = 16
+"""Of an object that a reconcile polls, the first state and the most recent ones are kept."""
+_MAX_UNINDEXED = 1_000_000
+"""Listings are also indexed once they hold this many references, so that a reconcile that polls uses bounded memory."""
+
+
+class Listed(Protocol):
+    """One entry of a listing, such as an `Item` of a cache."""
+
+    @property
+    def key(self) -> str:
+        """The key of the object."""
+
+    @property
+    def uid(self) -> str:
+        """The uid of the object."""
+
+    @property
+    def object(self) -> object:
+        """The cached value."""
+
+
+class Read(NamedTuple):
+    """One state in which a reconcile has read an object.
+
+    Attributes:
+        state: The object.
+        is_live: The state is a response of the API server, so no informer has stripped any field from it.
+        is_result: A write has returned the state, so the caller may never have looked at it.
+    """
+
+    state: KubeObject
+    is_live: bool
+    is_result: bool
+
+
+class Reads:
+    """What one reconcile has read, and which quarantined objects its listings have omitted."""
+
+    def __init__(self) -> None:
+        self._is_open = True
+        self._resources: defaultdict[tuple[str, str], _ResourceReads] = defaultdict(_ResourceReads)
+        # The quarantined objects by uid, under the identity of that mapping and the listing's namespace and selector.
+        self._omissions: dict[tuple[int, str, str], Mapping[str, QuarantinedObject]] = {}
+
+    def close(self) -> None:
+        """Drop the record and stop recording, because a task that has inherited it may outlive the reconcile."""
+        self._is_open = False
+        self._resources.clear()
+        self._omissions.clear()
+
+    def _of(self, resource: Resource) -> _ResourceReads:
+        return self._resources[resource.group, resource.plural]
+
+    # ------------------------------------------------------------------ recording
+
+    def add(self, resource: Resource, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
+        """Record an object that the caller has read by name, or has received as its argument or from a write."""
+        if self._is_open:
+            self._of(resource).add(resource.version, key, obj, is_live=is_live, is_result=is_result)
+
+    def add_listing(self, resource: Resource, listing: Collection[Listed]) -> None:
+        """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
+        if self._is_open and listing:
+            self._of(resource).add_listing(resource.version, listing)
+
+    def add_withheld(self, resource: Resource, entries: Iterable[QuarantinedObject]) -> None:
+        """Record a listing of quarantined objects."""
+        if self._is_open:
+            self._of(resource).listed_uids.update((entry.key, entry.uid) for entry in entries)
+
+    def add_omitted(self, quarantined: Mapping[str, QuarantinedObject], namespace: str, label_selector: str) -> None:
+        """Record the objects that were quarantined during a listing, by uid. The mapping must not change afterwards."""
+        if self._is_open:
+            self._omissions[id(quarantined), namespace, label_selector] = quarantined
+
+    # ------------------------------------------------------------------ queries
+
+    def states(self, resource: Resource, key: str) -> list[Read]:
+        """Return the states in which the caller has read an object, in the API version of `resource`."""
+        reads = self._of(resource)
+        reads.index()
+        return [*reads.states.get((resource.version, key), ())]
+
+    def all_states(self, resource: Resource) -> list[KubeObject]:
+        """Return every state in which the caller has read an object of a resource."""
+        reads = self._of(resource)
+        reads.index()
+        return [read.state for states in reads.states.values() for read in states]
+
+    def listed_uid(self, resource: Resource, key: str) -> str | None:
+        """Return the uid with which a listing has last returned an object, or None if no listing has returned it.
+
+        A lookup by name, a test with `in` and `keys()` do not count, because they may only test for existence.
+        """
+        reads = self._of(resource)
+        reads.index()
+        return reads.listed_uids.get(key)
+
+    def omitted(self, *, among: Collection[str] | None = None) -> Iterator[QuarantinedObject]:
+        """Yield the objects that a listing has omitted because they were quarantined, or only those with given uids."""
+        for (_, namespace, label_selector), quarantined in [*self._omissions.items()]:
+            matches = compile_label_selector(label_selector)
+            for uid in quarantined if among is None else among:
+                entry = quarantined.get(uid)
+                if entry is None:
+                    continue
+                if namespace in {"", entry.namespace} and matches(entry.metadata.labels):
+                    yield entry
+
+
+class _ResourceReads:
+    """The reads of one resource, in any of its API versions."""
+
+    def __init__(self) -> None:
+        self.states: dict[tuple[str, str], list[Read]] = {}  # by API version and key
+        self.listed_uids: dict[str, str] = {}
+        self._unindexed: list[tuple[str, Collection[Listed]]] = []
+        self._unindexed_size = 0
+
+    def add(self, version: str, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
+        if not isinstance(obj, KubeObject):
+            return  # a quarantined object, or the result of an informer's `decode`
+        reads = self.states.setdefault((version, key), [])
+        if reads and reads[-1].state is obj and (is_result or not reads[-1].is_result):
+            return
+        reads.append(Read(obj, is_live, is_result))
+        if len(reads) > _MAX_STATES:
+            del reads[1]
+
+    def add_listing(self, version: str, listing: Collection[Listed]) -> None:
+        self._unindexed.append((version, listing))
+        self._unindexed_size += len(listing)
+        if self._unindexed_size > _MAX_UNINDEXED:
+            self.index()
+
+    def index(self) -> None:
+        self._unindexed_size = 0
+        indexed: set[int] = set()  # repeated listings consist mostly of the same entries
+        listings, self._unindexed = self._unindexed, []
+        for version, listing in listings:
+            for entry in listing:
+                if id(entry) not in indexed:
+                    indexed.add(id(entry))
+                    self.listed_uids[entry.key] = entry.uid
+                    self.add(version, entry.key, entry.object)
+
+
+current_reads: ContextVar[Reads | None] = ContextVar("informer_reads", default=None)
+"""The record of the reconcile in which the calling code runs. Outside a reconcile, nothing is recorded."""

@@ -1,0 +1,19 @@
+"""Quarantines invalid objects, logs them with a fix command, and admits them to the cache once they are fixed."""
+
+from __future__ import annotations
+
+from informer._degraded.lister_watcher import DegradedListerWatcher
+from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
+from informer._degraded.scan import ScanReport, scan
+from informer.checks._field_checks import Check, FieldCheck
+
+__all__ = [
+    "Check",
+    "DegradedListerWatcher",
+    "FieldCheck",
+    "Quarantine",
+    "QuarantineChange",
+    "ScanReport",
+    "Transition",
+    "scan",
+]

@@ -1,0 +1,173 @@
+"""Validates one object: runs every check, so that all invalid fields are reported together, and then the decoder."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from functools import partial
+
+from informer._codec.fields import Projection
+from informer._core.arguments import describe_argument
+from informer._core.functions import is_asynchronous
+from informer._core.objects import KubeObject
+from informer._core.problems import Path, Problem, is_known_bad
+from informer._degraded.identity import with_identity_of
+from informer._models import decode_errors, secret_fields
+from informer._models.reader import Reader, UnfitError
+from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks
+from informer.checks._known_bad_keys import KnownBadKeys
+
+# The maximum number of problems that are kept for one object; the rest are only counted. A map can have 100,000 invalid
+# values.
+_MOST = 100
+_WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
+
+
+class Validator:
+    """Applies the checks and the decoder of one resource to its objects.
+
+    Args:
+        checks: The checks to run. Field checks are compiled into a single pass over the object's bytes.
+        decode: Converts an object into the value to cache. If it is None, the object itself is cached.
+
+    Attributes:
+        misspelt: Tracks check paths that no object has had so far, although some object has a similarly named field.
+        refusals: How often each check and the decoder have rejected an object, keyed by a phrase for the error
+            message. The quarantine empties this counter when it records the rejected object.
+
+    Raises:
+        TypeError: A check or `decode` is a coroutine function, or is not callable.
+    """
+
+    def __init__(self, checks: Iterable[Check], decode: Callable[[KubeObject], object] | None) -> None:
+        self._checks = as_checks(checks)
+        self.decode = decode
+        for check in self._checks:
+            _refuse_coroutine_function(check, "check")
+        if decode is not None:
+            _refuse_coroutine_function(decode, "decode")
+        fields = [check for check in self._checks if isinstance(check, FieldCheck)]
+        compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, check._steps))]
+        self._projection = Projection((check._steps, check._judge) for check in compiled) if compiled else None
+        self.misspelt = MisspeltPaths(fields)
+        self.refusals: Counter[str] = Counter()
+        self._others = tuple(check for check in self._checks if check not in compiled)
+
+    def __call__(self, obj: KubeObject) -> tuple[object, Sequence[Problem]]:
+        """Return the decoded value and the object's problems. The value must not be used if there are problems.
+
+        Raises:
+            MemoryError: A check or `decode` ran out of memory. This propagates, as does any error that is not an
+                `Exception`.
+            TypeError: `decode` returned a coroutine.
+        """
+        problems: list[Problem] = []
+        decode = self.decode
+        passed = self._projection is None or self._projection.passes(obj.raw)
+        for check in self._others if passed else self._checks:
+            if found := _run(check, obj):
+                problems += found
+                name = "the check of known-bad keys" if isinstance(check, KnownBadKeys) else _name(check)
+                self.refusals[f"{name} refuses them"] += 1
+                if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
+                    decode = None
+        if problems:
+            problems = self._without_secrets_of_model(problems, obj)
+        value: object = obj
+        if decode is not None:
+            try:
+                value = with_identity_of(obj, decode(obj))
+            except MemoryError:
+                raise
+            except UnfitError as error:
+                self.refusals[f"model={error.model} refuses them"] += 1
+                _merge(problems, error.problems)
+            except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
+                self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
+                _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj)))
+                if secrets := secret_fields.of_decoder(error):
+                    problems = secrets.hide(problems, obj.raw)
+            else:
+                if isinstance(value, Coroutine):
+                    value.close()
+                    raise TypeError(f"decode returned a coroutine for {obj.key}: it must be a plain function")
+                if value is None:  # probably a missing `return`; caching None would break every handler
+                    self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
+                    _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
+        return value, _bounded(problems) if problems else problems
+
+    def _without_secrets_of_model(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
+        """Keep the checks from quoting a field that the model declares secret."""
+        reader = getattr(self.decode, "__self__", self.decode)  # `decode` is a reader, or its method `read`
+        if isinstance(reader, Reader) and reader.secret_fields:
+            return reader.secret_fields.hide(problems, obj.raw)
+        return problems
+
+
+def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
+    return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
+
+
+def _can_be_compiled(step: str | None) -> bool:
+    """Return False for a path step that needs escaping in JSON, because msgspec does not allow it as a field name."""
+    return step is None or (step.isprintable() and not {'"', "\\"} & {*step})
+
+
+def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
+    result: Iterable[Problem] = ()
+    try:
+        result = check(obj)
+        found = list(result)
+    except MemoryError:
+        raise
+    except RecursionError:
+        return [Problem((), "", f"nested too deeply for {_name(check)}")]
+    except Exception as error:  # noqa: BLE001 - whatever a check raises is about this one object
+        hint = "" if isinstance(result, Iterable) else _WHAT_TO_RETURN
+        return [Problem((), "", f"{_name(check)} raised {decode_errors.describe_bug(error)}{hint}")]
+    if all(isinstance(problem, Problem) for problem in found):
+        return found
+    return [Problem((), "", f"{_name(check)} must return problems and returned something else{_WHAT_TO_RETURN}")]
+
+
+def _merge(problems: list[Problem], more: Iterable[Problem]) -> None:
+    """Append the decoder's problems to those of the checks, skipping the ones that would only repeat a check's finding.
+
+    A problem is skipped if its path contains, or lies within, the path of a check's problem. An empty path contains
+    all others.
+    """
+    named = {problem.path for problem in problems}
+    containing = {parent for path in named for parent in _prefixes(path)}
+    problems += [one for one in more if one.path not in containing and named.isdisjoint(_prefixes(one.path))]
+
+
+def _prefixes(path: Path) -> list[Path]:
+    return [path[:length] for length in range(len(path) + 1)]
+
+
+def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
+    different = list(dict.fromkeys(problems))
+    if len(different) <= _MOST:
+        return different
+    if is_known_bad(different[_MOST:]):  # this problem must not be cut off, because `Lister.last_valid` depends on it
+        different.sort(key=lambda problem: not is_known_bad([problem]))
+    return [*different[:_MOST], Problem((), "", f"and {len(different) - _MOST} more problems")]
+
+
+def _refuse_coroutine_function(function: object, role: str) -> None:
+    if not callable(function):
+        example = "checks.duration('spec.timeout')" if role == "check" else "KubeObject.to_dict"
+        raise TypeError(
+            f"{role} must be a function that takes an object, such as {example}, not {describe_argument(function)}"
+        )
+    if is_asynchronous(function):
+        raise TypeError(
+            f"{role} {_name(function)!r} must be a synchronous function, not a coroutine function, because objects are"
+            " checked synchronously; fetch whatever it awaits beforehand"
+        )
+
+
+def _name(function: object) -> str:
+    if isinstance(function, FieldCheck):
+        return f"the check of {function.path}"
+    return getattr(function, "__qualname__", None) or type(function).__qualname__

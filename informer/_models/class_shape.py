@@ -1,0 +1,172 @@
+"""The shape of a JSON object that becomes an instance of a class. pydantic classes are in `pydantic/models.py` instead.
+
+1. Split the object, and find the key of each attribute (`KeyMatcher.match`).
+2. Read each value with the attribute's shape. Null counts as absent, as in Go (`_read_arguments`).
+3. Call the constructor, which runs the class's own validators.
+4. If the constructor raises, find the field that caused it, so that the problem has a path (`_find_culprit`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from attrs import define
+from msgspec import Raw
+
+from informer._core.problems import Path, Problem
+from informer._models import decode_errors
+from informer._models.expected import MISSING, object_problem
+from informer._models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
+from informer._models.keys import Field, KeyMatcher
+from informer._models.shapes import NULL, FastPaths, Shape, split_object, without_null
+from informer._models.spelling import fold, missed_key, missing_field
+from informer._models.tags import Outline, Tag
+
+
+@define(eq=False)
+class ClassShape(Shape):
+    """A JSON object that becomes an instance of a class.
+
+    Attributes:
+        construct: Creates the instance from keyword arguments.
+        fields: The attributes. They are added after the shape is created, because they may refer to this shape.
+        matcher: Finds each attribute's JSON key, accepts other spellings, and warns of typos. It is None for a class of
+            a Kubernetes client, whose keys come from the API's schema and are always right.
+    """
+
+    construct: Callable[..., Any]
+    fields: list[Field]
+    matcher: KeyMatcher | None
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        found = self._decode(split_object, raw, path, problems)
+        if found is None:
+            return None
+        keys = self.matcher.match(found) if self.matcher else {field: field.attribute.key for field in self.fields}
+
+        problems_before = len(problems)
+        arguments = self._read_arguments(found, keys, path, problems)
+        if self.matcher:
+            for field, key in self.matcher.missed_keys(found, keys):
+                problems.append(missed_key(self.matcher.class_name, field.attribute.name, keys[field], (*path, key)))
+        if len(problems) > problems_before:
+            return None
+
+        try:
+            return self.construct(**arguments)
+        except (MemoryError, RecursionError):
+            raise  # these are no verdict of a validator, and the caller reports them differently
+        except Exception as error:  # noqa: BLE001 - a validator of the class may raise anything
+            reason = decode_errors.describe_rejection(error)
+            culprit = self._find_culprit(error, arguments)
+            if culprit is None:
+                problems.append(object_problem(raw, path, reason))
+            else:
+                key = keys[culprit]
+                problems.append(culprit.shape.expected.problem(bytes(found.get(key, b"")), (*path, key), reason))
+            return None
+
+    def key_of(self, field: Field, found: Mapping[str, Raw]) -> str | None:
+        """Return the key under which an object has an attribute, or None."""
+        if self.matcher:
+            return self.matcher.key_of(field, found)
+        return field.attribute.key if field.attribute.key in found else None
+
+    def outline(self) -> Outline:
+        def find(field: Field, found: Mapping[str, Raw]) -> bytes | None:
+            key = self.key_of(field, found)
+            return None if key is None else bytes(found[key])
+
+        keys = {field: fold(field.attribute.key) for field in self.fields}
+        return Outline(
+            frozenset(keys.values()),
+            frozenset(key for field, key in keys.items() if field.must_be_present),
+            [
+                Tag(key, field.shape.literals, partial(find, field))
+                for field, key in keys.items()
+                if field.shape.literals
+            ],
+        )
+
+    def _read_arguments(
+        self, found: Mapping[str, Raw], keys: Mapping[Field, str], path: Path, problems: list[Problem]
+    ) -> dict[str, Any]:
+        """Return the constructor's arguments. An absent or null field is left out, so that it gets its default."""
+        arguments: dict[str, Any] = dict.fromkeys(self._none_by_default())
+        for field, key in keys.items():
+            raw = bytes(found.get(key, b""))
+            if raw == NULL and field.must_be_present:
+                raw = field.shape.empty or NULL  # Go writes an empty list or map as null
+            if raw not in {b"", NULL}:
+                arguments[field.argument] = field.shape.read(raw, (*path, key), problems)
+            elif field.must_be_present and raw == NULL:
+                problems.append(field.shape.expected.problem(raw, (*path, key), MISSING))
+            elif field.must_be_present:
+                undeclared = found.keys() - keys.values()
+                was_seen = bool(field.seen_keys)
+                # Use the spelling of other objects, because the API server would prune a fix under any other key.
+                missing = (*path, field.fast_key)
+                problems.append(missing_field(field.shape.expected, missing, undeclared, was_seen=was_seen))
+        return arguments
+
+    def _none_by_default(self) -> list[str]:
+        """Return the arguments that have no default but accept None. Like a Go pointer, such a field may be absent."""
+        return [field.argument for field in self.fields if field.attribute.required and field.shape.nullable]
+
+    def _find_culprit(self, error: Exception, arguments: Mapping[str, Any]) -> Field | None:
+        """Return the field that made the constructor raise `error`, or None if no single field did."""
+        passed = [field for field in self.fields if field.argument in arguments]
+        if name := decode_errors.rejected_argument(error):  # a pydantic dataclass
+            return next((field for field in passed if field.attribute.name == name), None)
+        for field in passed:
+            if _own_validator_raises(field, arguments, error):
+                return field
+        # A validator of the whole class, such as `__post_init__`, names no field. Try each field's default instead.
+        optional = [field for field in passed if not field.attribute.required]
+        suspects = [field for field in optional if self._constructs_without(field, arguments)]
+        return suspects[0] if len(suspects) == 1 else None
+
+    def _constructs_without(self, field: Field, arguments: Mapping[str, Any]) -> bool:
+        try:
+            self.construct(**{name: value for name, value in arguments.items() if name != field.argument})
+        except Exception:  # noqa: BLE001 - a validator of the class may raise anything
+            return False
+        return True
+
+    def fast_path(self, visited: FastPaths) -> FastPath:
+        if self in visited:
+            return visited[self]
+        # While the fields are visited, a class that contains itself finds this entry, which leads to the slow path.
+        visited[self] = super().fast_path(visited)
+        if not all(can_be_struct_key(field.fast_key) for field in self.fields):
+            return visited[self]
+
+        fields = [_fast_field(field, visited, tracks_keys=self.matcher is not None) for field in self.fields]
+        if self.matcher:
+            struct = struct_type(fields, [*self.matcher.ignored_keys], forbid_unknown=True)
+        else:
+            struct = struct_type(fields, [], forbid_unknown=False)
+        visited[self] = FastPath(struct, generate_builder(fields, self.construct, self._none_by_default()))
+        return visited[self]
+
+
+def _own_validator_raises(field: Field, arguments: Mapping[str, Any], error: Exception) -> bool:
+    """Return whether the converter or validator of this one attribute raises the same error. Only attrs has those."""
+    if field.attribute.validate is None:
+        return False
+    try:
+        field.attribute.validate(arguments)
+    except Exception as again:  # noqa: BLE001 - a validator may raise anything
+        return decode_errors.describe(again) == decode_errors.describe(error)
+    return False
+
+
+def _fast_field(field: Field, visited: FastPaths, *, tracks_keys: bool) -> FastField:
+    on_present = None
+    if tracks_keys and field.fast_key not in field.seen_keys:
+        # An object with the expected key never reaches the matcher, so the fast path has to record that key.
+        on_present = partial(field.seen_keys.add, field.fast_key)
+    value = without_null(field.shape).fast_path(visited)  # the generated code handles null itself
+    return FastField(field.fast_key, field.argument, value, field.must_be_present, on_present)

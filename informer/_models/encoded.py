@@ -1,0 +1,77 @@
+"""`EncodedInstance`: a model instance converted to JSON, with the facts about its keys that a write needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from informer._models.classes import named_keys
+from informer._models.spelling import fold, nearest_first
+
+
+class EncodedInstance(dict[str, Any]):
+    """The JSON fields of one instance. The encoder creates it, and `write_back` decides which fields are sent.
+
+    Attributes:
+        instance: The instance that was encoded.
+        unset: The keys that still have their default because the caller never set them. Only pydantic records that.
+        empty_defaults: The keys whose value and whose default are both None or empty.
+        left_out: The keys that the class declares but omitted from the JSON of this instance.
+        guessed: The attribute name for each key that was derived from that name, because the class names no key.
+        reads_hyphens: A model reads the class, so a stored key with hyphens can be another spelling of a guessed key.
+            For a class that is only written, that key is a different field.
+        aliases: For a key, all the keys from which pydantic reads the same attribute.
+        alias_parents: For each attribute with a nested `AliasPath` that is None, the path of the map that would hold it.
+    """
+
+    def __init__(self, instance: object, fields: Mapping[str, Any] | Iterable[tuple[str, Any]] = ()) -> None:
+        super().__init__(fields)
+        self.instance = instance
+        self.unset: set[str] = set()
+        self.empty_defaults: set[str] = set()
+        self.left_out: Collection[str] = ()
+        self.guessed: dict[str, str] = {}
+        self.reads_hyphens = False
+        self.aliases: dict[str, Sequence[str]] = {}
+        self.alias_parents: list[Sequence[str]] = []
+
+    def key_in(self, stored: Mapping[str, Any], key: str) -> str | None:
+        """Return how the stored object spells `key`, or None if the object lacks that field.
+
+        The precedence is the same as when the object is read: a spelling that has a value wins over one that is null.
+        """
+        if stored.get(key) is not None:
+            return key
+        for spelling in self._other_spellings(stored, key):
+            if stored.get(spelling) is not None:
+                return spelling
+        return key if key in stored else None
+
+    def _other_spellings(self, stored: Mapping[str, Any], key: str) -> Sequence[str]:
+        if key not in self.guessed:
+            return self.aliases.get(key, ())
+        spellings = {other for other in stored if other not in self and fold(other) == fold(key)}
+        if not self.reads_hyphens:
+            spellings = {other for other in spellings if "-" not in other}
+        if spellings:
+            # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
+            spellings -= named_keys(type(self.instance))
+        return nearest_first(key, spellings)
+
+
+def instances_in(encoded: Any) -> Iterator[EncodedInstance]:
+    """Yield each instance in an encoded value, at any depth."""
+    pending = [encoded]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, EncodedInstance):
+            yield value
+        if isinstance(value, dict):
+            pending += value.values()
+        elif isinstance(value, list):
+            pending += value
+
+
+def has_instances(encoded: Any) -> bool:
+    """Return whether an encoded value is an instance or contains one."""
+    return next(instances_in(encoded), None) is not None

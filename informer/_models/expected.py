@@ -1,0 +1,100 @@
+"""Describe the values that a type hint accepts: in words for error messages, and as JSON types for fix commands."""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
+from typing import Any, Literal, NamedTuple, get_args, get_origin
+
+from msgspec import Struct
+
+from informer._core.problems import A_TIME, JsonType, Path, Problem, are_plain
+from informer._models import leaves
+
+
+class Expected(NamedTuple):
+    """The valid values at one position of an object.
+
+    Attributes:
+        types: Their JSON types. Empty if the types are not known.
+        words: A phrase such as "an integer". Empty if nothing is known.
+        is_plain: They are strings that need no escaping, so a fix command can be short.
+    """
+
+    types: tuple[JsonType, ...]
+    words: str
+    is_plain: bool = False
+
+    def problem(self, raw: bytes, path: Path, reason: str) -> Problem:
+        """Return the problem for the invalid JSON value `raw`, which is empty if the field is missing."""
+        value = raw.decode("utf-8", "backslashreplace")
+        return Problem(
+            path,
+            value,
+            reason,
+            self.words,
+            expected_is_constant=True,
+            expected_types=self.types,
+            expected_is_plain=self.is_plain,
+        )
+
+
+UNSPECIFIED = Expected((), "")
+OBJECT = Expected(("object",), "an object")
+LIST = Expected(("array",), "a list")
+MISSING = "required and missing"
+
+_SCALARS: Mapping[object, Expected] = {
+    str: Expected(("string",), "a string"),
+    int: Expected(("integer",), "an integer"),
+    float: Expected(("number",), "a number"),
+    bool: Expected(("boolean",), "true or false"),
+    datetime: Expected(("string",), A_TIME, is_plain=True),
+}
+
+
+def object_problem(raw: bytes, path: Path, reason: str) -> Problem:
+    """Return the problem for a JSON object that is invalid as a whole. The root object is too large to be quoted."""
+    return OBJECT.problem(raw if path else b"", path, reason)
+
+
+def of_hint(hint: Any) -> Expected:
+    """Describe a type hint that is neither a union nor a model class."""
+    origin = get_origin(hint) or hint
+    if origin is Literal:
+        return _one_of(get_args(hint))
+    if not isinstance(origin, type) or origin in {Any, object}:
+        return UNSPECIFIED
+    if leaf := leaves.find(origin):
+        return Expected(leaf.check.expected_types, leaf.check.expected, leaf.check.expected_is_plain)
+    if issubclass(origin, enum.Enum):
+        return _one_of([member.value for member in origin])
+    if origin in _SCALARS:
+        return _SCALARS[origin]
+    if issubclass(origin, Struct) and not origin.__struct_config__.array_like:
+        return OBJECT
+    if issubclass(origin, Mapping):
+        return OBJECT
+    if issubclass(origin, Collection) and not issubclass(origin, str | bytes | bytearray):
+        return LIST
+    return Expected((), f"a value of type {origin.__name__}")
+
+
+def any_of(branches: Iterable[Expected]) -> Expected:
+    """Describe a union. Its JSON types are known only if those of every branch are."""
+    distinct = [*dict.fromkeys(branches)]
+    words = " or ".join(branch.words for branch in distinct if branch.words)
+    if not all(branch.types for branch in distinct):
+        return Expected((), words)
+    types = dict.fromkeys(json_type for branch in distinct for json_type in branch.types)
+    return Expected((*types,), words, is_plain=all(branch.is_plain for branch in distinct))
+
+
+def _one_of(values: Collection[object]) -> Expected:
+    """Describe the values of a `Literal` or an enum."""
+    not_null = [value for value in values if value is not None]
+    types = any_of(of_hint(type(value)) for value in not_null).types
+    listed = ", ".join(value if isinstance(value, str) else json.dumps(value, default=str) for value in values)
+    return Expected(types, f"one of {listed}" if len(values) > 1 else listed, is_plain=are_plain(not_null))

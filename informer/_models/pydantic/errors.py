@@ -1,0 +1,105 @@
+"""Convert pydantic's validation errors into problems whose paths exist in the object.
+
+The `loc` of an error is not a JSON path. It includes the name of the branch at each union, every branch of a union
+reports errors of its own, and a validator may have moved a value. `locate` therefore walks down the nodes, the JSON and
+the locations together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeAlias
+
+from informer._codec import fields
+from informer._core.problems import Path, Problem
+from informer._models.decode_errors import pydantic_message
+from informer._models.expected import MISSING, UNSPECIFIED
+from informer._models.pydantic.nodes import Node
+from informer._models.spelling import missing_field
+
+ErrorDetails: TypeAlias = Mapping[str, Any]
+"""One entry of `ValidationError.errors()`."""
+
+_WRONG_TYPE = ("_type", "int_parsing", "float_parsing", "bool_parsing", "none_required")
+"""The endings of pydantic's error types for a value of the wrong JSON type, including a failed conversion."""
+_OUT_OF_RANGE = ("greater_than", "greater_than_equal", "less_than", "less_than_equal", "multiple_of")
+
+
+class PendingError(NamedTuple):
+    """An error, with the steps of its location that have not been followed yet."""
+
+    remaining: Path
+    details: ErrorDetails
+
+
+def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -> Iterator[Problem]:
+    """Yield the problems for the errors at or below one position, whose JSON is `raw`."""
+    if node.is_union:
+        errors = _errors_of_likeliest_branch(errors, raw)
+    own_errors = [error.details for error in errors if not error.remaining]
+    errors_by_step = _by_next_step(errors)
+    children = _children(raw) if errors_by_step else {}
+
+    for step, below in errors_by_step.items():
+        child = node.fields.get(str(step)) or node.item or Node(UNSPECIFIED)
+        if _is_missing_field(below[0]) and raw.startswith(b"{"):
+            if step in children:  # it is null
+                yield child.expected.problem(children[step], (*path, step), MISSING)
+            else:
+                undeclared = children.keys() - node.fields.keys()
+                was_seen = node.spelling.was_seen(str(step))
+                yield missing_field(child.expected, (*path, step), undeclared, was_seen=was_seen)
+        elif step in children:
+            yield from locate(child, below, children[step], (*path, step))
+        else:  # a validator created this field, so the nearest real position is blamed
+            own_errors.append(below[0].details)
+
+    if own_errors:
+        quoted = raw if path else b""  # the root object is too large to be quoted
+        yield node.expected.problem(quoted, path, _reason(own_errors[0], raw, path))
+
+
+def _errors_of_likeliest_branch(errors: Sequence[PendingError], raw: bytes) -> Sequence[PendingError]:
+    """Choose the branch that the object meant: one that accepted the value's type, and then found the fewest errors."""
+
+    def rank(branch: Sequence[PendingError]) -> tuple[bool, int, int]:
+        rejected_as_a_whole = not any(error.remaining for error in branch)
+        mismatch = _type_mismatch(branch[0].details["type"], raw) if rejected_as_a_whole else 0
+        return rejected_as_a_whole, mismatch, len(branch)
+
+    # An error of the union itself, such as an unknown tag, has no branch.
+    return min(_by_next_step(errors).values(), key=rank, default=errors)
+
+
+def _type_mismatch(error_type: str, raw: bytes) -> int:
+    """Return 0 if an error shows that its branch takes the value's JSON type, 2 if it shows the opposite, and else 1."""
+    if error_type in _OUT_OF_RANGE:
+        return 2 if raw.startswith(b'"') else 0  # pydantic converts a string such as "0" before it checks the range
+    return 2 if error_type.endswith(_WRONG_TYPE) else 1
+
+
+def _by_next_step(errors: Sequence[PendingError]) -> Mapping[str | int, Sequence[PendingError]]:
+    groups: dict[str | int, list[PendingError]] = {}
+    for remaining, details in errors:
+        if remaining:
+            groups.setdefault(remaining[0], []).append(PendingError(remaining[1:], details))
+    return groups
+
+
+def _children(raw: bytes) -> Mapping[Any, bytes]:
+    """Return the values in a JSON object by key, or those in an array by index."""
+    if raw.startswith(b"{"):
+        return fields.object_members(raw)
+    if raw.startswith(b"["):
+        return dict(enumerate(fields.list_elements(raw)))
+    return {}
+
+
+def _is_missing_field(error: PendingError) -> bool:
+    return error.details["type"] == "missing" and not error.remaining
+
+
+def _reason(error: ErrorDetails, raw: bytes, path: Path) -> str:
+    if raw == b"null" and isinstance(path[-1], str):
+        return MISSING  # a null field counts as absent, but a null list item does not
+    return pydantic_message(error).removeprefix("Value error, ")

@@ -1,0 +1,133 @@
+"""Normalize an object's JSON before pydantic validates it, so that pydantic follows the rules of Go's decoder.
+
+- Null means the same as absent. It is removed, kept, or replaced by an empty list or map, as each field requires.
+- Unknown fields are ignored, so they are removed for a class that forbids them.
+- Values are not coerced. That cannot be arranged by editing the JSON, so values that pydantic might coerce are only
+  collected here, and `models` checks them with pydantic's strict mode.
+
+The same walk finds what pydantic would read wrongly without an error: an invalid time, and a key in another style.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+from typing import NamedTuple
+
+import msgspec
+from attrs import Factory, define
+from msgspec import Raw
+
+from informer._core.problems import Path, Problem
+from informer._models.fast_path import RAW_NULL
+from informer._models.pydantic.nodes import Node
+from informer._models.pydantic.precheck import Precheck
+from informer._models.shapes import MAX_PROBLEMS, split_object
+from informer._models.spelling import missed_key
+
+MAX_SUSPECTS = 3 * MAX_PROBLEMS
+"""How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""
+
+_split_array = msgspec.json.Decoder(list[Raw]).decode
+
+
+class MissedKey(NamedTuple):
+    """A field whose key differs only in style from `declared_key`, which the object lacks."""
+
+    node: Node
+    path: Path
+    declared_key: str
+
+    def problem(self, prefix: Path) -> Problem:
+        """Return the problem, given the path of the pydantic class in the object."""
+        class_name, attribute = self.node.spelling.attributes[self.declared_key]
+        return missed_key(class_name, attribute, self.declared_key, (*prefix, *self.path))
+
+
+@define(eq=False)
+class Normalizer:
+    """Normalizes the JSON of one object.
+
+    Attributes:
+        precheck: Is told about the undeclared keys that were found.
+        rejected_keys: The undeclared keys that pydantic has rejected in an earlier attempt. They are removed.
+        suspects: The values found so far that pydantic might coerce, by path.
+        invalid_times: The strings found so far that are not valid times.
+        missed_keys: The fields found so far whose value pydantic would not read.
+    """
+
+    precheck: Precheck
+    rejected_keys: AbstractSet[object] = frozenset()
+    suspects: dict[Path, object] = Factory(dict)
+    invalid_times: list[Problem] = Factory(list)
+    missed_keys: list[MissedKey] = Factory(list)
+
+    def normalize(self, node: Node, raw: Raw, path: Path) -> Raw:
+        """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
+        first_byte = bytes(memoryview(raw)[:1])
+        if first_byte == b"[" and node.item:
+            items = _split_array(raw)
+            new_items = [self.normalize(node.item, item, (*path, n)) for n, item in enumerate(items)]
+            return raw if new_items == items else Raw(msgspec.json.encode(new_items))
+        if first_byte == b"{" and _has_rules_for_keys(node):
+            fields = split_object(raw)
+            new_fields = self._normalize_fields(node, fields, path)
+            return raw if new_fields == fields else Raw(msgspec.json.encode(new_fields))
+        if first_byte == b'"':
+            self._note_if_invalid_time(node, raw, path)
+        self._note_if_suspect(node, raw, path)
+        return raw
+
+    def _note_if_invalid_time(self, node: Node, raw: Raw, path: Path) -> None:
+        if node.time_rule is None or len(self.invalid_times) >= MAX_PROBLEMS:
+            return
+        if reason := node.time_rule.rejects(json.loads(bytes(raw))):
+            self.invalid_times.append(node.expected.problem(bytes(raw), path, reason))
+
+    def _note_if_suspect(self, node: Node, raw: Raw, path: Path) -> None:
+        if not node.uncoerced_types or len(self.suspects) >= MAX_SUSPECTS:
+            return
+        value = json.loads(bytes(raw))
+        if type(value) not in node.uncoerced_types:  # not `isinstance`, because a bool is an int in Python
+            self.suspects[path] = value
+
+    def _normalize_fields(self, node: Node, found: Mapping[str, Raw], path: Path) -> dict[str, Raw]:
+        node.spelling.note_present(found)
+        kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
+        for key, raw in found.items():
+            value_node = node.fields.get(key, node.item)
+            if value_node is None:
+                self._note_undeclared(node, key, found, path)
+                if not (node.forbids_unknown and key in self.rejected_keys):
+                    kept[key] = raw
+            elif raw != RAW_NULL:
+                kept[key] = self.normalize(value_node, raw, (*path, key))
+            elif (replacement := _replacement_for_null(node, key, value_node)) is not None:
+                kept[key] = replacement
+        return kept
+
+    def _note_undeclared(self, node: Node, key: str, found: Mapping[str, Raw], path: Path) -> None:
+        if self.precheck.ignores(node, key):
+            return  # an earlier object had it too, so its spelling has been checked
+        declared_key = node.spelling.key_in_other_style(key)
+        if declared_key is None:
+            node.spelling.check_for_typo(key)
+            self.precheck.ignore(node, key)
+        elif found[key] != RAW_NULL and not node.spelling.has_value(declared_key, found):
+            self.missed_keys.append(MissedKey(node, (*path, key), declared_key))
+
+
+def _has_rules_for_keys(node: Node) -> bool:
+    return bool(node.item or node.fields or node.forbids_unknown)
+
+
+def _replacement_for_null(node: Node, key: str, value_node: Node) -> Raw | None:
+    """Return the JSON that pydantic gets for a null field, or None if the field is to be removed."""
+    if key not in node.fields:  # a value in a map
+        return RAW_NULL if value_node.nullable else None
+    if key in node.drop_if_null:
+        return None
+    if value_node.empty and not value_node.nullable:
+        return Raw(value_node.empty)  # Go writes an empty list or map as null
+    return RAW_NULL  # pydantic either accepts it, or reports the required field

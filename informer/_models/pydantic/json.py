@@ -1,0 +1,274 @@
+"""Convert a pydantic instance to JSON for a write.
+
+1. pydantic serializes the instance, so that its aliases and serializers apply (`_serialize`).
+2. The asterisks that pydantic writes for a secret are replaced with the secret (`_reveal_secrets`).
+3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
+   set (`_Annotator`).
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from datetime import datetime, timedelta
+from enum import Enum
+from functools import lru_cache, partial
+from pathlib import PurePath
+from typing import Any, NamedTuple
+
+from attrs import frozen
+
+from informer._models.duration import Duration
+from informer._models.encoded import EncodedInstance
+from informer._models.metadata import Metadata
+from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.pydantic.schemas import PydanticField
+from informer._models.pydantic.types import OWN_TYPE
+
+_MASK = "**********"
+
+
+class UnreadableByGo(NamedTuple):
+    """A `timedelta` in a class of a model that reads it back, in a format that Go cannot parse.
+
+    Attributes:
+        text: The string that the class's library writes for it, such as `PT600S`.
+    """
+
+    text: str
+
+
+def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
+    """Return the JSON value of an instance, with an `EncodedInstance` for it and for each instance nested in it.
+
+    Values that pydantic cannot serialize as Kubernetes needs them are left for the controller's encoder.
+
+    Args:
+        instance: An instance of a pydantic model or dataclass.
+        exclude_none: Leave out the fields that are None.
+        is_read: The class is part of an informer's model. pydantic reads a `bytes` field as the base64 string itself,
+            so such a class's bytes are already encoded. Those of other classes still need encoding.
+
+    Raises:
+        TypeError: A custom serializer would store asterisks in place of a secret.
+    """
+    cls: Any = type(instance)
+    written = _serialize(instance, exclude_none=exclude_none, is_read=is_read)
+    return _Annotator(pydantic_schemas.classes_in(cls), is_read).annotate(instance, written)
+
+
+def _serialize(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
+    cls: Any = type(instance)
+    if hasattr(instance, "model_dump"):
+        dump_instance = instance.model_dump
+    else:
+        dump_instance = partial(pydantic_schemas.adapter(cls).dump_python, instance)
+    # Only a round trip writes a `pydantic.Json` field as a string. It is not always on, because it drops
+    # computed fields.
+    write = partial(
+        dump_instance, by_alias=True, exclude_none=exclude_none, round_trip=_has_json_field(cls), warnings=False
+    )
+    try:
+        written = write(mode="json")
+    except ValueError as error:
+        if not any(cause in str(error) for cause in ("unknown type", "utf-8")):
+            raise
+        written = write(mode="python")  # it has a class of another library or binary data, which the encoder handles
+    if _MASK in repr(written):
+        return _reveal_secrets(write(mode="python"), written, cls, is_read=is_read)
+    return written
+
+
+@lru_cache(1024)
+def _has_json_field(cls: type) -> bool:
+    return any(schema["type"] == "json" for schema in pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema))
+
+
+@lru_cache(1024)
+def has_union_of_leaf_and_str(cls: type) -> bool:
+    """Return whether a class has a union such as `Duration | int | str`, whose field in the CRD may need a string."""
+    for schema in pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema):
+        if schema["type"] != "union":
+            continue
+        choices = [choice[0] if isinstance(choice, tuple) else choice for choice in schema["choices"]]  # drops tags
+        has_leaf = any(OWN_TYPE in choice.get("metadata", ()) for choice in choices)
+        if has_leaf and any(choice["type"] == "str" for choice in choices):
+            return True
+    return False
+
+
+def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> Any:
+    """Return `written` with each masked secret replaced. `value` is the same data, serialized in Python mode."""
+    if _is_masked_secret(value, written, is_read=is_read):
+        secret = value.get_secret_value()
+        with suppress(AttributeError, UnicodeDecodeError):  # a str is returned as it is, and so is binary data
+            return secret.decode()
+        return secret
+    if _cannot_hold_secret(value):
+        return written
+
+    reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
+    is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
+    if is_same_size and isinstance(written, list):
+        return [reveal(item, written_item) for item, written_item in zip(value, written, strict=True)]
+    if is_same_size and isinstance(value, Mapping):
+        # Entries are paired by position, because JSON mode turns keys into strings.
+        pairs = zip(written, value.values(), strict=True)
+        return {key: reveal(item, written[key]) for key, item in pairs}
+
+    if _MASK in repr(written) and value != written:  # if they are equal, the user's data really has asterisks
+        raise TypeError(
+            f"{cls.__name__} serializes a secret as asterisks. To fix it, make its serializer call get_secret_value()"
+        )
+    return written
+
+
+def _cannot_hold_secret(value: Any) -> bool:
+    """Return whether a value differs from its JSON only because of its type, so that any asterisks are the user's data."""
+    is_url = hasattr(value, "unicode_string")
+    return is_url or isinstance(value, Metadata | bytes | PurePath | Enum)
+
+
+def _is_masked_secret(value: Any, written: Any, *, is_read: bool) -> bool:
+    if not hasattr(value, "get_secret_value"):
+        return False
+    if is_read and written == _MASK and isinstance(value.get_secret_value(), bytes):
+        # A model's `SecretBytes` contains the stored string itself. In any other class it may or may not need base64,
+        # so that class has to choose with a serializer.
+        return True
+    # `written` is the secret object itself if JSON mode failed. Anything else comes from a custom serializer.
+    return written is value or written == str(value)
+
+
+@frozen
+class _Annotator:
+    """Walks an instance together with its JSON. Where a custom serializer made them differ, the JSON is kept as it is.
+
+    Attributes:
+        classes: The attributes of each class that the instance's schema contains.
+        is_read: See `dump`.
+    """
+
+    classes: Mapping[type, Sequence[PydanticField]]
+    is_read: bool
+
+    def annotate(self, value: Any, written: Any) -> Any:
+        if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
+            return self.annotate(value.root, written)
+        match value, written:
+            case Metadata(), dict():
+                return value  # the encoder knows which of its empty fields to leave out
+            case Mapping(), dict() if len(value) == len(written):
+                # JSON mode has turned keys such as numbers and enum members into strings.
+                by_string = {str(key.value if isinstance(key, Enum) else key): item for key, item in value.items()}
+                return {key: self.annotate(value.get(key, by_string.get(key)), item) for key, item in written.items()}
+            case _, dict():
+                return self._annotate_instance(value, written)
+            case AbstractSet(), list():
+                return _in_stable_order(written)
+            case Sequence(), list() if len(value) == len(written):
+                return [*map(self.annotate, value, written)]
+            case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
+                return UnreadableByGo(written) if self.is_read and not isinstance(value, Duration) else value
+            case datetime(), str() if value.utcoffset() is None and written == value.isoformat():
+                return value  # which the encoder rejects
+            case float(), None if not math.isfinite(value):
+                return value  # likewise
+            case bytes(), bytes() if value != written:
+                return written.decode()  # `Base64Bytes` in Python mode, which must not be encoded a second time
+            case bytes(), str() if not self.is_read and value == written.encode():
+                return value  # plain `bytes`, which the encoder writes as base64
+        return written
+
+    def _annotate_instance(self, instance: Any, written: dict[str, Any]) -> dict[str, Any]:
+        cls: Any = type(instance)
+        classes = self.classes
+        if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or the value of an `Any` field
+            classes = {**pydantic_schemas.classes_in(cls), **classes}
+        if cls not in classes:
+            return written
+
+        encoded = EncodedInstance(instance, written)
+        nested = _Annotator(classes, self.is_read)
+        for field in classes[cls]:
+            key = field.alias or field.name
+            if key not in written:
+                continue  # excluded, or None in an apply
+            value = getattr(instance, field.name, None)
+            encoded[key] = nested.annotate(value, written[key])
+            if field.alias is None and (key,) not in field.read_at:
+                key = _move_to_validation_alias(encoded, key, field)
+            if (key,) in field.read_at:
+                encoded.aliases[key] = [str(path[0]) for path in field.read_at if len(path) == 1]
+            _note_if_default(encoded, key, field, value)
+        return encoded
+
+
+def _in_stable_order(items: list[Any]) -> list[Any]:
+    """Sort the items of a set. Their order differs between processes, so each restart would write the list again."""
+    with suppress(TypeError):
+        return sorted(items)
+    return sorted(items, key=partial(json.dumps, default=str))
+
+
+def _move_to_validation_alias(encoded: EncodedInstance, key: str, field: PydanticField) -> str:
+    """Move a value to the path from which the class reads it. Return its new key, or the old one if it is now nested.
+
+    pydantic writes a field that has only a `validation_alias` under the attribute's name, where it would not be read.
+    """
+    path = field.read_at[0]
+    if not all(isinstance(step, str) for step in path):
+        return key  # a single item of a list cannot be written
+    value = encoded.pop(key)
+    *parents, last = map(str, path)
+    if not parents:
+        encoded[last] = value
+        return last
+    if value is not None:  # None alone does not justify creating the parent objects
+        parent: Any = encoded
+        for step in parents:
+            parent = parent.setdefault(step, {})
+        parent[last] = value
+    else:
+        encoded.alias_parents.append(parents)
+    return key
+
+
+def _note_if_default(encoded: EncodedInstance, key: str, field: PydanticField, value: Any) -> None:
+    """Record a field that the caller has left at its default."""
+    fields_set = getattr(encoded.instance, "model_fields_set", None)  # a dataclass does not record what was set
+    if fields_set is not None and field.name in fields_set:
+        return
+    if not _is_default(value, type(encoded.instance), field):
+        return  # for example, a default list to which the caller has appended
+    if fields_set is not None:
+        encoded.unset.add(key)
+    if not value:
+        encoded.empty_defaults.add(key)
+
+
+def _is_default(value: Any, cls: Any, field: PydanticField) -> bool:
+    schema = field.schema
+    if schema["type"] != "default":
+        return False
+    if len(schema["schema"].get("expected", ())) == 1:
+        return False  # a `Literal` with a single value is a tag, which must always be written
+    with suppress(Exception):  # a factory may need arguments
+        default = schema["default"] if "default" in schema else schema["default_factory"]()
+        if value != default and pydantic_schemas.is_model(cls):
+            validator = pydantic_schemas.default_validator(cls, field.name)
+            default = validator.get_default_value().value if validator else default  # "10m" becomes a Duration
+        return bool(value == default) and not _has_assignment(value, default)
+    return False
+
+
+def _has_assignment(value: Any, default: Any) -> bool:
+    """Return whether the caller has set an attribute, at any depth, in a model that still equals the default."""
+    if not pydantic_schemas.is_model(type(value)):
+        return False
+    if value.model_fields_set - default.model_fields_set:
+        return True
+    return any(_has_assignment(vars(value)[name], vars(default)[name]) for name in type(value).model_fields)

@@ -1,0 +1,254 @@
+"""The shape of a pydantic class. pydantic creates the instance, and Go's decoding rules are applied around it.
+
+`PydanticShape.read` does this:
+
+1. If the `Precheck` passes, give pydantic the JSON unchanged. For most objects that is all.
+2. Otherwise normalize the nulls (`Normalizer`) and let pydantic validate the result (`_read_slowly`).
+3. If the class rejects unknown fields, remove those and validate again.
+4. If a value may have been coerced, such as "5" to an int, ask strict mode about it (`_with_coercion_errors`).
+5. Convert pydantic's errors into problems (`locate`).
+6. Add the invalid times, and the fields that pydantic has missed because of the style of their key (`_is_read`).
+
+Strict mode cannot simply be used throughout, because it would override the conversions that the class asks for.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache, partial
+from typing import Any, Self, get_origin
+
+from attrs import define, evolve
+from msgspec import Raw
+
+from informer._codec import fields as json_fields
+from informer._core.problems import Path, Problem
+from informer._models import decode_errors
+from informer._models.classes import camel
+from informer._models.expected import object_problem
+from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.pydantic.declarations import refuse_unenforced
+from informer._models.pydantic.errors import ErrorDetails, PendingError, locate
+from informer._models.pydantic.input import MAX_SUSPECTS, MissedKey, Normalizer
+from informer._models.pydantic.nodes import Node, NodeTree
+from informer._models.pydantic.precheck import Precheck
+from informer._models.pydantic.schemas import PydanticField
+from informer._models.shapes import MAX_PROBLEMS, Shape
+from informer._models.spelling import fold, warn_of_timedelta
+from informer._models.tags import Outline, Tag
+
+_UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
+
+
+@define(eq=False)
+class PydanticShape(Shape):
+    """A JSON object that pydantic turns into an instance of a model or a dataclass.
+
+    Attributes:
+        hint: The class, which may have type arguments.
+        root: The node of the class.
+    """
+
+    hint: Any
+    root: Node
+    _validate_json: Callable[..., Any]
+    _precheck: Precheck
+
+    @classmethod
+    def of(cls, hint: Any) -> Self:
+        """Return the shape of a class, which may have type arguments.
+
+        Raises:
+            TypeError: One of the class's hints cannot be resolved, or declares something that pydantic ignores.
+        """
+        model = get_origin(hint) or hint
+        try:
+            if pydantic_schemas.is_model(model):
+                model.model_rebuild()  # resolves the names that were not yet defined when the class was
+            nodes = NodeTree(hint)
+        except Exception as error:  # noqa: BLE001 - pydantic's exception classes cannot be imported here
+            reason = str(error).splitlines()[0]
+            raise TypeError(f"the type of {_unresolved_attribute(model)} cannot be resolved: {reason}") from None
+        refuse_unenforced(hint)
+        for attribute in dict.fromkeys(_timedelta_attributes(nodes)):
+            warn_of_timedelta(attribute)
+        validate_json = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
+        return cls(nodes.root.expected, hint, nodes.root, validate_json, Precheck(nodes.root))
+
+    @property
+    def empty(self) -> bytes:
+        return self.root.empty  # a RootModel may be a list or a map
+
+    def outline(self) -> Outline:
+        fields = pydantic_schemas.classes_in(self.hint).get(get_origin(self.hint) or self.hint, ())
+        keys: set[str] = set()
+        required_keys = set()
+        tags = []
+        for field in fields:
+            first_step, *further_steps = field.read_at[0]
+            key = fold(str(first_step))
+            node = self.root.fields[str(first_step)]
+            keys.update(fold(str(path[0])) for path in field.read_at)
+            if field.required and not node.nullable:
+                required_keys.add(key)
+            if node.literals and not further_steps:
+                tags.append(Tag(key, node.literals, partial(_find, field)))
+        return Outline(frozenset(keys), frozenset(required_keys), tags)
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        try:
+            if self._precheck.passes(raw):
+                with suppress(ValueError):  # the slow path may still accept the object, or will explain why not
+                    return self._validate_json(raw)
+            value, errors, overlooked = self._read_slowly(raw, path)
+        except (MemoryError, RecursionError):
+            raise  # these are no verdict of a validator, and the caller reports them differently
+        except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
+            problems.append(object_problem(raw, path, decode_errors.describe_bug(error)))
+            return None
+        pending = [PendingError(error["loc"], error) for error in errors[:MAX_PROBLEMS]]
+        located = dict.fromkeys(locate(self.root, pending, raw, path))
+        reported = {problem.path for problem in located}
+        problems += [*located, *(problem for problem in overlooked if problem.path not in reported)]
+        return value
+
+    def _read_slowly(self, raw: bytes, path: Path) -> tuple[Any, list[ErrorDetails], list[Problem]]:
+        """Return the instance, pydantic's errors, and the problems that pydantic does not notice."""
+        normalizer = Normalizer(self._precheck)
+        normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
+        value, errors = self._validate(normalized)
+
+        # Unknown keys are removed only once pydantic has rejected them. A validator may rename them first, and a union
+        # may use them to choose its class.
+        rejected_keys = {error["loc"][-1] for error in errors if error["type"] in _UNKNOWN_FIELD_ERRORS}
+        if rejected_keys:
+            normalized = bytes(Normalizer(self._precheck, rejected_keys).normalize(self.root, Raw(raw), ()))
+            value, errors = self._validate(normalized)
+
+        if normalizer.suspects:
+            errors = self._with_coercion_errors(errors, normalized, normalizer.suspects)
+
+        overlooked = [evolve(problem, path=(*path, *problem.path)) for problem in normalizer.invalid_times]
+        if not errors:  # otherwise a required field would be reported twice, and `_is_read` has nothing to compare
+            missed = normalizer.missed_keys[:MAX_PROBLEMS]
+            overlooked += [one.problem(path) for one in missed if not self._is_read(one, normalized, value)]
+        return value, errors, overlooked
+
+    def _is_read(self, missed: MissedKey, normalized: bytes, instance: object) -> bool:
+        """Return whether a validator of the class reads a field, by trying whether another value makes a difference."""
+        key = str(missed.path[-1])
+        if self._precheck.ignores(missed.node, key):
+            return True
+        if not missed.node.spelling.may_be_renamed or json_fields.value_at(normalized, missed.path) is None:
+            return False
+        with suppress(Exception):  # whatever a validator raises shows that it has looked at the value
+            if self._validate_json(json_fields.replaced(normalized, missed.path, b"[[[]]]")) == instance:
+                return False
+        self._precheck.ignore(missed.node, key)  # later objects with this key take the fast path
+        return True
+
+    def _with_coercion_errors(
+        self, errors: list[ErrorDetails], normalized: bytes, suspects: Mapping[Path, object]
+    ) -> list[ErrorDetails]:
+        """Add an error for each suspect that strict mode rejects. The others were converted by the class's own code."""
+        _, strict_errors = self._validate(normalized, strict=True)
+        strict_errors = strict_errors[:MAX_SUSPECTS]
+        reported = {error["loc"] for error in errors}
+        added = [error for error in strict_errors if error["loc"] not in reported and _is_about(error, suspects)]
+        # Strict mode lists nearly all the errors, in the order of the class's fields. Report them in that order.
+        order = {error["loc"]: n for n, error in enumerate(strict_errors)}
+        return sorted([*errors, *added], key=lambda error: order.get(error["loc"], len(order)))
+
+    def _validate(self, raw: bytes, *, strict: bool | None = None) -> tuple[Any, list[ErrorDetails]]:
+        try:
+            return self._validate_json(raw, strict=strict), []
+        except ValueError as error:
+            return None, error.errors()  # type: ignore[attr-defined]  # pydantic wraps each ValueError in its own
+
+
+def _find(field: PydanticField, found: Mapping[str, Raw]) -> bytes | None:
+    """Return the JSON of an attribute in an object, under the first of its aliases that the object has."""
+    return next((bytes(found[key]) for key, *steps in field.read_at if not steps and key in found), None)  # type: ignore[index]
+
+
+def _is_about(error: ErrorDetails, suspects: Mapping[Path, object]) -> bool:
+    """Return whether an error rejects one of the suspects as the object has it, and not what a validator made of it."""
+    for path, value in suspects.items():
+        is_same_value = type(value) is type(error["input"]) and value == error["input"]
+        if is_same_value and _is_subsequence(path, error["loc"]):  # `loc` also has the names of union branches
+            return True
+    return False
+
+
+def _is_subsequence(path: Path, location: Path) -> bool:
+    steps = iter(location)
+    return all(step in steps for step in path)  # each `in` consumes the iterator up to its match
+
+
+def _unresolved_attribute(model: Any) -> str:
+    """Return `Class.attribute` for the first hint that pydantic could not resolve, or else the name of the class."""
+    for name, field in getattr(model, "model_fields", {}).items():
+        if "ForwardRef" in repr(field.annotation):
+            return f"{model.__name__}.{name}"
+    return str(model.__name__)
+
+
+def _timedelta_attributes(nodes: NodeTree) -> Iterator[str]:
+    for node in nodes:
+        for key, value in node.fields.items():
+            if any(part.is_timedelta for part in value.with_item()):
+                yield ".".join(node.spelling.attributes[key])
+
+
+# ---------------------------------------------------------------------- which classes pydantic handles
+
+
+def is_pydantic(cls: object) -> bool:
+    """Return whether `cls` is a model or a dataclass of pydantic 2."""
+    return pydantic_schemas.is_model(cls) or pydantic_schemas.is_dataclass(cls)
+
+
+def is_handled_by_pydantic(cls: Any) -> bool:
+    """Return whether pydantic reads and writes a class. Otherwise it follows the rules for ordinary dataclasses."""
+    if pydantic_schemas.is_model(cls):
+        return True
+    return pydantic_schemas.is_dataclass(cls) and _dataclass_needs_pydantic(cls)
+
+
+@lru_cache(1024)
+def _dataclass_needs_pydantic(cls: Any) -> bool:
+    """Decide whether a pydantic dataclass depends more on pydantic's features or on our rules for dataclasses."""
+    try:
+        classes = pydantic_schemas.classes_in(cls)
+        nodes = NodeTree(cls)
+    except Exception:  # noqa: BLE001 - an unresolvable hint, which is then reported as for any dataclass
+        return False
+    if any(map(_has_alias, classes[cls])):
+        return True  # the class names its keys in pydantic's way
+    if any(_relies_on_camel_case(nested, fields) for nested, fields in classes.items()):
+        return False  # pydantic would look for `node_name`, but objects have `nodeName`
+    if any(node.is_timedelta for node in nodes):
+        return False  # pydantic would reject `10m`
+    if pydantic_schemas.has_validator_of_input(pydantic_schemas.adapter(cls).core_schema):
+        return True
+    return any(_needs_json_value(part) for value in nodes.root.fields.values() for part in value.with_item())
+
+
+def _has_alias(field: PydanticField) -> bool:
+    return field.alias is not None or field.read_at != [(field.name,)]
+
+
+def _relies_on_camel_case(cls: type, fields: Sequence[PydanticField]) -> bool:
+    """Return whether a class is a dataclass without aliases that has an attribute such as `node_name`."""
+    if not dataclasses.is_dataclass(cls) or any(map(_has_alias, fields)):
+        return False
+    return any(camel(field.name) != field.name for field in fields)
+
+
+def _needs_json_value(node: Node) -> bool:
+    """Return whether pydantic must see a field's JSON itself: to validate it, to coerce it, or to choose its class."""
+    if node.has_validator or node.allows_coercion:
+        return True
+    return node.is_union and bool(node.fields)

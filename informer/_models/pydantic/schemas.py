@@ -1,0 +1,159 @@
+"""Inspect a pydantic class through its core schema, without importing pydantic unless the program uses it.
+
+The core schema is the tree of dicts from which pydantic builds its validator. Unlike the class's annotations, it has
+every hint, alias and setting already resolved. Each dict has a `type`, and wrappers keep their content in `schema`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from importlib import import_module
+from typing import Any, NamedTuple, TypeAlias
+
+from informer._core.problems import Path
+from informer._models.pydantic.types import OWN_TYPE
+
+Schema: TypeAlias = Mapping[str, Any]
+
+_USER_DATA = {"default", "metadata", "expected", "config"}  # entries whose content may look like a schema but is none
+_FIELD_LISTS = {"model-fields", "dataclass-args", "typed-dict"}
+
+
+class PydanticField(NamedTuple):
+    """One attribute of a pydantic class.
+
+    Attributes:
+        name: The name of the attribute.
+        schema: The schema of its value, including its default.
+        read_at: The paths at which pydantic looks for the value, in order. Only an `AliasPath` has several steps.
+        alias: The key under which pydantic writes the value, if the class names one.
+        required: The attribute has no default.
+    """
+
+    name: str
+    schema: Schema
+    read_at: Sequence[Path]
+    alias: str | None
+    required: bool
+
+    @property
+    def has_default_value(self) -> bool:
+        """Whether the attribute has a default other than None."""
+        return self.schema["type"] == "default" and self.schema.get("default", ...) is not None
+
+
+def is_model(cls: object) -> bool:
+    """Return whether `cls` is a `BaseModel` of pydantic 2."""
+    return isinstance(cls, type) and hasattr(cls, "model_validate_json")
+
+
+def is_dataclass(cls: object) -> bool:
+    """Return whether `cls` itself, and not just a base of it, was decorated with `pydantic.dataclasses.dataclass`."""
+    return isinstance(cls, type) and dataclasses.is_dataclass(cls) and "__pydantic_validator__" in vars(cls)
+
+
+@lru_cache(1024)
+def adapter(cls: Any) -> Any:
+    """Return pydantic's `TypeAdapter` for a class."""
+    type_adapter = import_module("pydantic").TypeAdapter(cls)
+    if hasattr(type_adapter, "rebuild"):  # since pydantic 2.10
+        type_adapter.rebuild(raise_errors=False)  # with `defer_build=True`, the core schema is still a placeholder
+    return type_adapter
+
+
+def walk(schema: Any) -> Iterator[Schema]:
+    """Yield a schema and every schema nested in it."""
+    if isinstance(schema, list | tuple):
+        for item in schema:
+            yield from walk(item)
+    elif isinstance(schema, dict):
+        # Other dicts map names to schemas, and one of those names may be "type" or "default".
+        is_schema = isinstance(schema.get("type"), str)
+        if is_schema:
+            yield schema
+        for key, entry in schema.items():
+            if not (is_schema and key in _USER_DATA):
+                yield from walk(entry)
+
+
+def has_validator_of_input(schema: Schema) -> bool:
+    """Return whether the schema of a class wraps a `model_validator` that gets the JSON object before its fields do."""
+    while "schema" in schema:
+        schema = schema["schema"]
+        if schema["type"] in {"function-before", "function-wrap"}:
+            return True
+    return False
+
+
+def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[PydanticField]:
+    """Yield the attributes in the schema of a class. A `RootModel` has none."""
+    while "schema" in schema and schema["type"] not in _FIELD_LISTS:  # skip the class's validators
+        if schema.get("root_model"):
+            return
+        schema = schema["schema"]
+
+    declared = schema.get("fields", {})
+    if not isinstance(declared, dict):  # a dataclass has a list
+        declared = {field["name"]: field for field in declared}
+    for name, field in declared.items():
+        read_at = _read_at(name, field, config)
+        yield PydanticField(name, field["schema"], read_at, field.get("serialization_alias"), _is_required(field))
+
+
+def _is_required(field: Schema) -> bool:
+    if field["schema"]["type"] == "default":
+        return False
+    # A TypedDict sets `required`, and a dataclass sets `init`.
+    return bool(field.get("required", True) and field.get("init", True))
+
+
+def _read_at(name: str, field: Schema, config: Mapping[str, Any]) -> list[Path]:
+    """Return the paths at which pydantic looks for an attribute."""
+    alias = field.get("validation_alias")
+    if alias is None or not config.get("validate_by_alias", True):
+        return [(name,)]
+
+    paths: list[Path]
+    if isinstance(alias, str):
+        paths = [(alias,)]
+    elif all(isinstance(choice, list) for choice in alias):  # AliasChoices
+        paths = [tuple(choice) for choice in alias]
+    else:  # AliasPath
+        paths = [tuple(alias)]
+    if config.get("validate_by_name") or config.get("populate_by_name"):  # the setting's name since and before 2.11
+        paths.append((name,))
+    return [*dict.fromkeys(paths)]
+
+
+@lru_cache(1024)
+def classes_in(cls: type) -> Mapping[type, Sequence[PydanticField]]:
+    """Return the attributes of a class, and of each model and dataclass nested in it."""
+    return {
+        schema["cls"]: [*fields(schema, schema.get("config", {}))]
+        for schema in walk(adapter(cls).core_schema)
+        if schema["type"] in {"model", "dataclass"}
+    }
+
+
+@lru_cache(1024)
+def default_validator(cls: Any, name: str) -> Any:
+    """Return the validator with which `validate_default=True` converts the default of a model's attribute, if any."""
+    root = adapter(cls).core_schema
+    model = next(schema for schema in walk(root) if schema["type"] == "model" and schema["cls"] is cls)
+    config = model.get("config", {})
+    field = next(field for field in fields(model, config) if field.name == name)
+    if not field.schema.get("validate_default", config.get("validate_default")):
+        return None
+    if _has_validator_function(field.schema):
+        return None  # it may fill in a value that is meant to be written, such as today's date
+    standalone = {"type": "definitions", "schema": field.schema, "definitions": root.get("definitions", [])}
+    return import_module("pydantic_core").SchemaValidator(standalone, config)
+
+
+def _has_validator_function(schema: Schema) -> bool:
+    """Return whether an attribute's value is passed to a function, other than the parser of one of our own types."""
+    if schema["type"].startswith("function-"):
+        return OWN_TYPE not in schema.get("metadata", {})
+    return "schema" in schema and _has_validator_function(schema["schema"])

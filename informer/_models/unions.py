@@ -1,0 +1,145 @@
+"""The shapes of unions. `Literal` fields narrow down the classes (`tags`), and the first valid branch wins."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
+from typing import Any, TypeAlias
+
+from attrs import define, field
+from msgspec import Raw
+
+from informer._core.problems import Path, Problem
+from informer._models.class_shape import ClassShape
+from informer._models.shapes import Shape, split_object
+from informer._models.spelling import missing_field
+from informer._models.tags import Selector
+
+_Outcome: TypeAlias = tuple[Any, list[Problem]]
+
+_CONTAINER_TYPES = {b"{": "object", b"[": "array"}
+_outcomes: ContextVar[dict[tuple[Shape, Path, bytes], _Outcome]] = ContextVar("outcomes of unions")
+"""What nested unions have already read. It exists only while the outermost union is being read."""
+
+
+@define(eq=False)
+class TaggedUnion(Shape):
+    """A union of classes in which the value of one field, the tag, selects the class.
+
+    Attributes:
+        key: The JSON key of the tag.
+        tag: The shape of the tag, which accepts the tag values of all the classes.
+        classes: The shape of the class for each tag value.
+    """
+
+    key: str
+    tag: Shape
+    classes: Mapping[object, ClassShape]
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        fields = self._decode(split_object, raw, path, problems)
+        if fields is None:
+            return None
+        key = self.key if self.key in fields else self._other_spelling(fields)
+        if key is None:
+            problems.append(missing_field(self.tag.expected, (*path, self.key), fields, was_seen=False))
+            return None
+        tag = self.tag.read(bytes(fields[key]), (*path, key), problems)
+        if tag not in self.classes:
+            return None  # reading the tag has reported the problem
+        return self.classes[tag].read(raw, path, problems)
+
+    def _other_spelling(self, found: Mapping[str, Raw]) -> str | None:
+        """Return the key under which one of the classes finds its tag in an object, or None."""
+        for shape in self.classes.values():
+            tag = next(one for one in shape.fields if one.attribute.key == self.key)
+            if key := shape.key_of(tag, found):
+                return key
+        return None
+
+
+@define(eq=False)
+class UntaggedUnion(Shape):
+    """A union whose branches are tried in order."""
+
+    branches: Sequence[Shape]
+    # It is made on first use, because a class that contains this union has only some of its fields until then.
+    _selector: Selector | None = field(default=None, init=False)
+
+    @property
+    def literals(self) -> tuple[object, ...]:
+        return tuple(value for branch in self.branches for value in branch.literals)
+
+    @property
+    def empty(self) -> bytes:
+        return next((branch.empty for branch in self.branches if branch.empty), b"")
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        # An object or array is tried only with the branches of its JSON type, so that a problem names the field in it.
+        container_type = _CONTAINER_TYPES.get(raw[:1])
+        candidates = [branch for branch in self.branches if container_type in branch.expected.types]
+        if not candidates:
+            return self._read_with_any_branch(raw, path, problems)
+        if container_type == "object" and len(candidates) > 1:
+            candidates = self._eligible(candidates, raw)
+        if len(candidates) == 1:
+            return candidates[0].read(raw, path, problems)
+        value, found = self._read_memoized(candidates, raw, path)
+        problems += found
+        return value
+
+    def _eligible(self, object_branches: list[Shape], raw: bytes) -> list[Shape]:
+        """Return the branches that the tags in an object do not rule out."""
+        if self._selector is None:
+            self._selector = Selector([branch.outline() for branch in object_branches])
+        if not self._selector.has_tags:
+            return object_branches
+        found = self._decode(split_object, raw, (), []) or {}  # if it is malformed, each branch reports that
+        return [object_branches[n] for n in self._selector.eligible(found)]
+
+    def _read_with_any_branch(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        """Try every branch. If none accepts the value, report one problem that lists what all of them expect."""
+        value, found = _first_valid(self.branches, raw, path)
+        if found:
+            problems.append(self.expected.problem(raw, path, found[0].reason))
+        return value
+
+    def _read_memoized(self, branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
+        """Try the branches, unless this union has already read this value.
+
+        Each branch reads the nested unions again. In a recursive class, the work would double with every level.
+        """
+        outcomes = _outcomes.get({})
+        token = _outcomes.set(outcomes)
+        try:
+            if (self, path, raw) not in outcomes:
+                outcomes[self, path, raw] = _first_valid(branches, raw, path)
+            return outcomes[self, path, raw]
+        finally:
+            _outcomes.reset(token)
+
+
+def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
+    """Return the value of the first branch that accepts the JSON, or else the problems of the likeliest branch.
+
+    That is a branch for the value's JSON type, such as the `str` of `int | str`, and then the one with the fewest problems.
+    """
+    failures = []
+    for branch in branches:
+        problems: list[Problem] = []
+        value = branch.read(raw, path, problems)
+        if not problems:
+            return value, []
+        failures.append(problems)
+    of_its_type = [found for branch, found in zip(branches, failures, strict=True) if _takes_scalar(branch, raw)]
+    return None, min(of_its_type or failures, key=len)
+
+
+def _takes_scalar(branch: Shape, raw: bytes) -> bool:
+    """Return whether the JSON is a string or a number, and the branch accepts some values of that type."""
+    types = branch.expected.types
+    if raw.startswith(b'"'):
+        return "string" in types
+    if raw.removeprefix(b"-").isdigit():
+        return "integer" in types or "number" in types
+    return raw[-1:].isdigit() and "number" in types

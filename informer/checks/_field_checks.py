@@ -1,0 +1,410 @@
+"""The built-in checks, each of which validates the JSON of one field."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from difflib import get_close_matches
+from typing import Any, Literal, Protocol
+
+from attrs import evolve, field, frozen
+
+from informer._codec import fields
+from informer._codec.fields import Found, Steps
+from informer._core.arguments import require_iterable, require_string
+from informer._core.objects import KubeObject
+from informer._core.problems import (
+    A_DURATION,
+    A_MICRO_TIME,
+    A_QUANTITY,
+    A_TIME,
+    JsonType,
+    Problem,
+    are_plain,
+    json_types,
+    path_text,
+)
+from informer.checks import _formats as formats
+from informer.checks._crd_schema import SchemaCheck
+
+# The number of objects in which `MisspeltPaths` looks for similar field names.
+_EXAMPLES = 3
+_TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
+
+
+class Check(Protocol):
+    """A function that validates one object. It must be synchronous and have no side effects."""
+
+    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
+        """Return all problems of the object, or an empty iterable if it is valid."""
+        ...
+
+
+def as_words(words: Iterable[str]) -> tuple[str, ...]:
+    """Convert the argument `allow` to a tuple.
+
+    Raises:
+        TypeError: It is a single string, or contains something other than strings.
+    """
+    require_iterable("allow", words)
+    found = tuple(words)
+    if isinstance(words, str) or not all(isinstance(word, str) for word in found):
+        raise TypeError(
+            f"allow must be a list of strings, not {words!r:.100}; for a single value, write allow=['Never']"
+        )
+    return found
+
+
+@frozen
+class FieldCheck:
+    """A check that applies a rule to one field, or to every item or value that `[*]` selects.
+
+    An absent field is valid unless it is `required`. A null field is valid unless `nullable` is False. A null parent
+    counts as absent, as it does in Go. A parent of the wrong type, such as a list where the path expects an object,
+    is reported as a problem of that parent, because no typed decoder could read the field.
+
+    Attributes:
+        path: The field path, such as `spec.nodeDrainTimeout`. `[*]` selects every item of a list or value of a map,
+            as in `spec.groups[*].tenant`. Quote a name with special characters in brackets, as in
+            `spec.limits["example.test/gpu"]`.
+        rule: A function that takes the field's JSON, without surrounding whitespace, and returns why the value is
+            invalid, or None. It must be deterministic, because its results are cached.
+        expected: A short description of a valid value, for reports and fix commands. It is also shown for sensitive
+            resources.
+        nullable: Whether null is accepted, like an absent field.
+        expected_types: The JSON types that a valid value can have, such as `("integer",)`, or empty if unknown. They
+            determine whether a fix command quotes the new value.
+        allow: Strings that are accepted regardless of the rule, such as `Never` for a duration.
+        required: Whether the field must be present whenever its parent is.
+        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters.
+            If so, the log shows a short `kubectl patch` command for a string field instead of `kubectl edit`.
+
+    Raises:
+        ValueError: The path is malformed, or `expected_types` contains a name that is not a JSON type.
+        TypeError: `allow` is not a collection of strings.
+    """
+
+    path: str
+    rule: Callable[[bytes], str | None]
+    expected: str
+    nullable: bool = True
+    expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
+    allow: tuple[str, ...] = field(default=(), converter=as_words, kw_only=True)
+    required: bool = field(default=False, kw_only=True)
+    expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    _steps: Steps = field(init=False, repr=False, eq=False)
+
+    def __attrs_post_init__(self) -> None:
+        object.__setattr__(self, "_steps", parse_path(self.path))
+
+    def allowing(self, words: Iterable[str]) -> FieldCheck:
+        """Return a copy of the check that also accepts the strings in `words` and lists them in `expected`.
+
+        Raises:
+            TypeError: `words` is not a collection of strings.
+        """
+        words = as_words(words)
+        return evolve(
+            self,
+            expected=", or ".join([self.expected, *map(json.dumps, words)]),
+            expected_types=(*self.expected_types, "string") if words and self.expected_types else self.expected_types,
+            allow=(*self.allow, *words),
+            expected_is_plain=self.expected_is_plain and are_plain(words),
+        )
+
+    def _judge(self, raw: bytes) -> str | None:
+        """Return why the JSON of one value is invalid, or None. This applies `nullable`, `allow` and `rule`."""
+        if raw == b"null":
+            return None if self.nullable else "must not be null"
+        if self.allow and raw.startswith(b'"') and formats.string_of(raw)[0] in self.allow:
+            return None
+        return self.rule(raw)
+
+    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
+        """Yield the problems of the field in an object.
+
+        Raises:
+            ValueError: The object is not valid JSON.
+        """
+        for found in fields.find(obj.raw, self._steps, absent=self.required):
+            if found.wanted:
+                yield self._in_the_way(found)
+            elif reason := self._judge(found.raw) if found.raw else "required and missing":
+                yield Problem(
+                    found.path,
+                    _text(found.raw),
+                    reason,
+                    self.expected,
+                    expected_is_constant=True,
+                    expected_types=self.expected_types,
+                    expected_is_plain=self.expected_is_plain,
+                )
+
+    def _in_the_way(self, parent: Found) -> Problem:
+        """Return the problem of a parent that has the wrong type.
+
+        Users copy field paths from Go's errors, which omit list indexes. If the parent is a list of objects, the
+        check's path therefore probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
+        """
+        depth, advice = len(parent.path), ""
+        if _is_list_of_objects(parent.raw):
+            meant = path_text((*self._steps[:depth], *_with_lists(parent.raw, self._steps[depth:])))
+            advice = f"it is a list; if the check means its items, write its path as {meant}"
+        types: tuple[JsonType, ...] = ("object",) if self._steps[depth] is not None else ("object", "array")
+        reason = f"not {parent.wanted}"
+        return Problem(parent.path, _text(parent.raw), reason, parent.wanted, expected_types=types, no_command=advice)
+
+
+def _is_list_of_objects(raw: bytes) -> bool:
+    return raw.startswith(b"[") and all(item.startswith((b"{", b"[", b"n")) for item in fields.list_elements(raw))
+
+
+def _with_lists(raw: bytes, steps: Steps) -> Steps:
+    """Return the path with `[*]` inserted wherever the object has a list of objects that the path does not expect."""
+    for found in _find(raw, steps):
+        if found.wanted and _is_list_of_objects(found.raw):
+            depth = len(found.path)
+            return _with_lists(raw, (*steps[:depth], None, *steps[depth:]))
+    return steps
+
+
+def _text(raw: bytes) -> str:
+    return raw.decode("utf-8", "backslashreplace")
+
+
+class UnseenPaths:
+    """Tracks the paths of checks that no object has had so far. A misspelled path would silently pass every object."""
+
+    def __init__(self, checks: Iterable[FieldCheck]) -> None:
+        self._left = {check.path: check._steps for check in checks}
+
+    def look_into(self, raw: bytes) -> None:
+        """Mark the paths that exist in this object as seen."""
+        for path in [path for path, steps in self._left.items() if _find(raw, steps)]:
+            del self._left[path]
+
+    def paths(self) -> Sequence[str]:
+        """Return the paths that have not been seen."""
+        return tuple(self._left)
+
+
+class MisspeltPaths(UnseenPaths):
+    """Tracks the unseen paths that look misspelled, because an object has a field with a similar name.
+
+    Other unseen paths are usually just optional fields. They are dropped after a few objects, because looking for
+    them in a whole large list would double the cost of the checks.
+
+    A path that lacks `spec.` or `status.` also counts as misspelled.
+    """
+
+    def __init__(self, checks: Iterable[FieldCheck]) -> None:
+        super().__init__(checks)
+        self._unprefixed = _UnprefixedPaths(self._left)
+        self._similar: dict[str, str] = {}
+        self._examples = _EXAMPLES
+
+    def look_into(self, raw: bytes) -> None:
+        """Mark the paths that exist in this object as seen, and look for similar names in the first few objects."""
+        self._unprefixed.look_into(raw)
+        if not self._left:  # The usual case.
+            return
+        super().look_into(raw)
+        if self._examples:
+            self._examples -= 1
+            self._similar |= {path: name for path, steps in self._left.items() if (name := _similar_name(raw, steps))}
+            if not self._examples:
+                self._left = {path: steps for path, steps in self._left.items() if path in self._similar}
+
+    def names(self) -> Mapping[str, str]:
+        """Return the similar field name, or the prefixed path, for each path that looks misspelled."""
+        similar = {path: self._similar[path] for path in self._left if path in self._similar}
+        return {**similar, **self._unprefixed.names()}
+
+
+class _UnprefixedPaths:
+    """Tracks the paths that seem to lack `spec.` or `status.`, because an object has the field there.
+
+    The field may be rare, so every object is searched. That costs nothing for a path that starts with a usual field.
+    """
+
+    def __init__(self, paths: Mapping[str, Steps]) -> None:
+        self._left = {path: steps for path, steps in paths.items() if steps[0] not in _TOP_LEVEL_FIELDS}
+        self._prefixed: dict[str, str] = {}
+
+    def look_into(self, raw: bytes) -> None:
+        """Look for each path under this object's `spec` and `status`."""
+        if not self._left:
+            return
+        for path, steps in [*self._left.items()]:
+            if _find(raw, steps[:1]):  # The kind has such a top-level field, as a ConfigMap has `data`.
+                del self._left[path]
+                continue
+            for prefixed in (("spec", *steps), ("status", *steps)):
+                if path not in self._prefixed and any(not found.wanted for found in _find(raw, prefixed)):
+                    self._prefixed[path] = path_text(prefixed)
+
+    def names(self) -> Mapping[str, str]:
+        """Return the full path for each path that seems to lack its prefix."""
+        return {path: prefixed for path, prefixed in self._prefixed.items() if path in self._left}
+
+
+def _similar_name(raw: bytes, steps: Steps) -> str:
+    """Return the sibling field whose name is closest to the last name of the path, or "" if none is close."""
+    last = max(i for i, step in enumerate(steps) if step is not None)
+    parents = [found.raw for found in _find(raw, steps[:last]) if found.raw.startswith(b"{")]
+    names = [name for parent in parents for name in fields.object_members(parent)]
+    return next(iter(get_close_matches(str(steps[last]), names, 1, 0.75)), "")
+
+
+def _find(raw: bytes, steps: Steps) -> Sequence[Found]:
+    """Return the results of `fields.find`, or nothing if the input is not valid JSON."""
+    try:
+        return [*fields.find(raw, steps)]
+    except ValueError:
+        return ()
+
+
+def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:
+    """Convert the argument `checks` to a tuple.
+
+    Raises:
+        TypeError: It is a single check instead of a collection.
+    """
+    if callable(checks):
+        raise TypeError("checks must be a list; for a single check, write checks=[check]")
+    require_iterable("checks", checks)
+    return tuple(checks)
+
+
+def require_metadata_checks(checks: Iterable[Check]) -> None:
+    """Reject checks that look outside `metadata`, because with `metadata_only=True` they would pass every object.
+
+    Raises:
+        ValueError: There is such a check. The message names the first.
+    """
+    for check in checks:
+        if isinstance(check, SchemaCheck) or (isinstance(check, FieldCheck) and check._steps[0] != "metadata"):
+            what = f"the check of {check.path}" if isinstance(check, FieldCheck) else "a schema check"
+            raise ValueError(
+                f"{what} cannot be used with metadata_only=True, because the objects then contain only metadata;"
+                " remove the check or metadata_only=True"
+            )
+
+
+# A name with special characters must be quoted in brackets. Otherwise a JSONPath such as `{.spec.refresh}` or a pointer
+# such as `/spec/refresh` would be accepted as a field name that never matches.
+_STEP = re.compile(r'\[\*\]|\["((?:[^"\\]|\\.)+)"\]|(?:^(?!\$)|(?<=.)\.)([A-Za-z_$][A-Za-z0-9_$-]*)')
+
+
+def parse_path(text: str) -> Steps:
+    """Parse the field path of a check. None in the result stands for `[*]`.
+
+    Raises:
+        ValueError: The path is malformed.
+    """
+    require_string("path", text)
+    steps: list[str | None] = []
+    position = 0
+    while position < len(text):
+        match = _STEP.match(text, position)
+        if match is None:
+            break
+        quoted, plain = match.groups()
+        steps.append(re.sub(r"\\(.)", r"\1", quoted) if quoted else plain)
+        position = match.end()
+    if not steps or steps[0] is None or position < len(text):
+        raise ValueError(
+            f"{text!r} is not a valid field path; use a path such as spec.drainTimeout, spec.groups[*].tenant or"
+            ' spec.limits["example.test/gpu"]'
+        )
+    return tuple(steps)
+
+
+def duration(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
+    """Return a check that a field is a Go duration string, as `metav1.Duration` requires: `10m` or `1h30m`, not `1`.
+
+    Args:
+        path: The field path, such as `spec.timeout`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field. Pass False if the Go field is not a pointer,
+            because Go then rejects null.
+        allow: Strings that are accepted as well, such as `["Never"]`.
+
+    Raises:
+        ValueError: The path is malformed.
+        TypeError: `allow` is not a collection of strings.
+    """
+    return _string_check(path, formats.duration_rule, A_DURATION, nullable).allowing(allow)
+
+
+def quantity(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
+    """Return a check that a field is a `resource.Quantity`, such as `500m`, `1.5Gi` or a JSON number.
+
+    Args:
+        path: The field path, such as `spec.limits[*]`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field.
+        allow: Strings that are accepted as well, such as `["unlimited"]`.
+
+    Raises:
+        ValueError: The path is malformed.
+        TypeError: `allow` is not a collection of strings.
+    """
+    return _string_check(path, formats.quantity_rule, A_QUANTITY, nullable).allowing(allow)
+
+
+def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
+    """Return a check that a field is an `intstr.IntOrString`: a 32-bit integer or any string.
+
+    Args:
+        path: The field path, such as `spec.maxSurge`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field.
+
+    Raises:
+        ValueError: The path is malformed.
+    """
+    expected = "an integer or a string such as 25%"
+    return FieldCheck(path, formats.int_or_string_rule, expected, nullable, expected_types=("integer", "string"))
+
+
+def timestamp(
+    path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", nullable: bool = True, allow: Iterable[str] = ()
+) -> FieldCheck:
+    """Return a check that a field is an RFC 3339 timestamp that Kubernetes' Go types can parse.
+
+    Args:
+        path: The field path, such as `status.lastSeen`. `[*]` selects every item of a list or value of a map.
+        go_type: `Time` for `metav1.Time`, or `MicroTime` for `metav1.MicroTime`, which requires exactly six
+            fractional digits.
+        nullable: Whether null is accepted, like an absent field.
+        allow: Strings that are accepted as well, such as `["Never"]`.
+
+    Raises:
+        ValueError: The path is malformed, or `go_type` is unknown.
+        TypeError: `allow` is not a collection of strings.
+    """
+    if go_type not in {"Time", "MicroTime"}:
+        raise ValueError(f"go_type must be 'Time' or 'MicroTime', not {go_type!r}")
+    rule, expected = (formats.time_rule, A_TIME) if go_type == "Time" else (formats.micro_time_rule, A_MICRO_TIME)
+    return _string_check(path, rule, expected, nullable).allowing(allow)
+
+
+def _string_check(path: str, rule: fields.ValueValidator, expected: str, nullable: bool) -> FieldCheck:
+    return FieldCheck(path, rule, expected, nullable, expected_types=("string",), expected_is_plain=True)
+
+
+def schema(crd: Mapping[str, Any]) -> SchemaCheck:
+    """Return a check that validates whole objects against a CRD's schema, to find stored objects that violate it.
+
+    Like the API server on a write, the check first prunes unknown fields and applies defaults. It does not validate
+    `metadata`. It also skips CEL rules and unsupported patterns and formats, and lists those in its attribute
+    `unjudged`. It decodes every object, which takes about a millisecond for a large one, so it suits scans better
+    than busy informers.
+
+    Args:
+        crd: The CustomResourceDefinition (`apiextensions.k8s.io/v1`) as a dict, from a YAML file or the API server.
+
+    Raises:
+        ImportError: The `schema` extra is missing. Run `pip install 'kube-informer[schema]'`.
+        ValueError: `crd` is not a CRD, or one of its versions has no valid schema.
+    """
+    return SchemaCheck(crd)

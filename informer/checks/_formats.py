@@ -1,0 +1,244 @@
+"""Validates Kubernetes' string formats (durations, quantities and timestamps) exactly as Go parses them.
+
+Each `*_problem` function takes a string and returns why Go would reject it, or None. Each `*_rule` function does the
+same for the JSON of a field, and also checks its JSON type.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import date
+
+from informer._codec import raw_json
+from informer._core.problems import readable
+
+# The units of Go's time.ParseDuration in nanoseconds. Go accepts both the micro sign (U+00B5) and Greek mu (U+03BC).
+_UNITS = {
+    "ns": 1,
+    "us": 1_000,
+    "\u00b5s": 1_000,
+    "\u03bcs": 1_000,
+    "ms": 1_000_000,
+    "s": 1_000_000_000,
+    "m": 60_000_000_000,
+    "h": 3_600_000_000_000,
+}
+_TERM = re.compile(r"([0-9]*)(\.[0-9]*)?([^0-9.]*)")
+_LIMIT = 1 << 63
+_UNIT_LIST = "ns, us, ms, s, m, h"
+
+
+class DurationError(ValueError):
+    """A string is not a valid Go duration. The message says why."""
+
+
+def parse_duration(text: str) -> int:
+    """Parse a Go duration, such as `1h30m` or `-1.5h`, and return it in nanoseconds.
+
+    The result equals that of `time.ParseDuration`, including its floating-point rounding of fractions.
+
+    Raises:
+        DurationError: Go would reject the string, for example because it overflows a signed 64-bit integer.
+    """
+    sign, rest = text[:1], text
+    if sign in {"-", "+"}:
+        rest = text[1:]
+    if rest == "0":
+        return 0
+    if not rest:
+        raise DurationError("it is empty")
+    total, position = 0, 0
+    while position < len(rest):
+        match = _TERM.match(rest, position)
+        assert match is not None  # the pattern matches everything, if only as nothing
+        whole, fraction, unit = match.groups()
+        if not whole and fraction in {None, "."}:
+            raise DurationError(f"expected a digit at {_quoted(rest[position : position + 16])}")
+        if not unit:
+            raise DurationError("missing unit")
+        if unit not in _UNITS:
+            raise DurationError(f"unknown unit {_quoted(unit)}; units are {_UNIT_LIST}")
+        total += _whole(whole) * _UNITS[unit] + _fraction(fraction, _UNITS[unit])
+        if total > _LIMIT:
+            raise DurationError("it is longer than 290 years")
+        position = match.end()
+    if sign == "-":
+        return -total
+    if total == _LIMIT:
+        raise DurationError("it is longer than 290 years")
+    return total
+
+
+def _whole(digits: str) -> int:
+    # Go accepts any number of leading zeros, but Python's `int()` rejects more than 4,300 digits.
+    digits = digits.lstrip("0")
+    if len(digits) > 19:
+        raise DurationError("it is longer than 290 years")
+    return int(digits or "0")
+
+
+def _fraction(text: str | None, unit: int) -> int:
+    value, scale = 0, 1.0
+    for digit in (text or "")[1:]:
+        if value > (_LIMIT - 1) // 10:
+            break  # Go stops reading where one more digit could overflow
+        longer = value * 10 + int(digit)
+        if longer > _LIMIT:
+            break
+        value = longer
+        scale *= 10
+    return int(float(value) * (float(unit) / scale))
+
+
+def duration_problem(text: str) -> str | None:
+    """Return why Go's `time.ParseDuration` rejects a string, or None."""
+    try:
+        parse_duration(text)
+    except DurationError as error:
+        return f"not a duration: {error}"
+    return None
+
+
+# Splits a quantity into number and suffix as resource.ParseQuantity does. Both may be empty, and any remaining input is
+# an error.
+_QUANTITY = re.compile(r"[+-]?([0-9]*(?:\.[0-9]*)?)([eEinumkKMGTP]*(?:[+-]?[0-9]*))")
+_SUFFIXES = frozenset({"", *"numkMGTPE", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"})
+_EXPONENT = re.compile(r"[eE][+-]?[0-9]+")
+_SUFFIX_LIST = "n, u, m, k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi, Ei or an exponent such as e3"
+
+
+def split_quantity(text: str) -> tuple[str, str]:
+    """Return the unsigned number and the suffix of a valid quantity."""
+    match = _QUANTITY.match(text)
+    assert match is not None
+    return match[1], match[2]
+
+
+def quantity_problem(text: str) -> str | None:
+    """Return why Kubernetes' `resource.ParseQuantity` rejects a string, or None."""
+    if not text:
+        return "not a quantity: it is empty"
+    match = _QUANTITY.match(text)
+    assert match is not None  # the pattern matches everything, if only as nothing
+    number, suffix = match.groups()
+    if match.end() < len(text):
+        return f"not a quantity: {_quoted(text[match.start(2) : match.start(2) + 16])} is no unit; units are {_SUFFIX_LIST}"
+    exponent = _EXPONENT.fullmatch(suffix)
+    if exponent and not _fits(suffix[1:], 64):
+        return "not a quantity: the exponent is too large"
+    if not exponent and suffix not in _SUFFIXES:
+        return f"not a quantity: unknown unit {_quoted(suffix)}; units are {_SUFFIX_LIST}"
+    # Go treats a missing number as zero, but only on its int64 fast path, which these suffixes do not take.
+    if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and int(suffix[1:]) < -9)):
+        return "not a quantity: there is no number"
+    return None
+
+
+def _fits(digits: str, bits: int) -> bool:
+    """Return whether a decimal string fits into a signed integer of the given width."""
+    negative = digits.startswith("-")
+    digits = digits.lstrip("+-").lstrip("0")
+    limit = (1 << (bits - 1)) - (not negative)
+    return len(digits) <= 20 and int(digits or "0") <= limit
+
+
+_TIME = re.compile(
+    r"([0-9]{4})-([0-9]{2})-([0-9]{2})T([0-9]{1,2}):([0-9]{2}):([0-9]{2})(?:[.,]([0-9]+))?(?:Z|[+-]([0-9]{2}):([0-9]{2}))"
+)
+
+
+def time_problem(text: str, *, micro: bool = False) -> str | None:
+    """Return why Kubernetes rejects a string as a `metav1.Time`, or with `micro` as a `metav1.MicroTime`, or None.
+
+    Go's `time.Parse` is more lenient than RFC 3339: it accepts a one-digit hour, a decimal comma and an offset of up
+    to 24:60. It requires an uppercase `T` and `Z`, and rejects leap seconds. A `MicroTime` must have exactly six
+    fractional digits.
+    """
+    match = _TIME.fullmatch(text)
+    if match is None:
+        return "not an RFC 3339 timestamp"
+    year, month, day, hour, minute, second = (int(part) for part in match.groups()[:6])
+    fraction, offset_hours, offset_minutes = match.groups()[6:]
+    try:
+        date(year or 2000, month, day)  # Python has no year 0, so use another leap year.
+    except ValueError:
+        return "not an RFC 3339 timestamp: there is no such day"
+    if hour > 23 or minute > 59 or second > 59 or int(offset_hours or 0) > 24 or int(offset_minutes or 0) > 60:
+        return "not an RFC 3339 timestamp: there is no such time of day"
+    if micro and len(fraction or "") != 6:
+        return f"a MicroTime has six digits of a second's fraction, not {len(fraction or '')}"
+    return None
+
+
+def duration_rule(raw: bytes) -> str | None:
+    """Validate JSON as a `metav1.Duration`, which must be a string. Go rejects a JSON number."""
+    text, wrong_type = string_of(raw)
+    return wrong_type or duration_problem(text)
+
+
+def time_rule(raw: bytes) -> str | None:
+    """Validate JSON as a `metav1.Time`, which is a string with an RFC 3339 timestamp."""
+    text, wrong_type = string_of(raw)
+    return wrong_type or time_problem(text)
+
+
+def micro_time_rule(raw: bytes) -> str | None:
+    """Validate JSON as a `metav1.MicroTime`, which is an RFC 3339 timestamp with six fractional digits."""
+    text, wrong_type = string_of(raw)
+    return wrong_type or time_problem(text, micro=True)
+
+
+def quantity_rule(raw: bytes) -> str | None:
+    """Validate JSON as a `resource.Quantity`, which is a string or a number.
+
+    Like the Go decoder, this strips the quotes and whitespace but does not interpret JSON escapes.
+    """
+    kind = json_type(raw)
+    if kind not in {"a string", "a number"}:
+        return f"{kind}, not a quantity"
+    try:
+        text = (raw[1:-1] if kind == "a string" else raw).decode()
+    except UnicodeDecodeError:
+        return "invalid UTF-8"
+    return quantity_problem(text.strip())
+
+
+_INTEGER = re.compile(rb"-?[0-9]+")
+
+
+def int_or_string_rule(raw: bytes) -> str | None:
+    """Validate JSON as an `intstr.IntOrString`, which is a string or a 32-bit integer."""
+    kind = json_type(raw)
+    if kind == "a string":
+        return string_of(raw)[1]
+    if kind != "a number":
+        return f"{kind}, neither an integer nor a string"
+    if not _INTEGER.fullmatch(raw):
+        return "not a whole number"
+    return None if _fits(raw.decode(), 32) else "does not fit into 32 bits"
+
+
+def string_of(raw: bytes) -> tuple[str, str | None]:
+    """Decode a JSON string. Return the string and None, or "" and the reason why the JSON is not a valid string."""
+    kind = json_type(raw)
+    if kind != "a string":
+        return "", f"{kind}, not a string"
+    try:
+        return str(raw_json.decode_json(raw)), None
+    except ValueError as error:
+        return "", str(error)
+
+
+def json_type(raw: bytes) -> str:
+    """Return the type of undecoded JSON as a phrase for messages, such as `a string`, `a list` or `null`."""
+    names = {b'"': "a string", b"{": "an object", b"[": "a list", b"t": "a boolean", b"f": "a boolean"}
+    if raw[:4] == b"null":
+        return "null"
+    return names.get(raw[:1]) or ("a number" if raw[:1] in b"-0123456789" and raw else "no JSON value")
+
+
+def _quoted(text: str) -> str:
+    """Quote, escape and truncate a part of an untrusted value for use in a message."""
+    text = readable(text)
+    head = "".join(text[:16].partition("://")[:2])  # a part of a URL may end in the middle of its password
+    return f"{head!a}..." if len(text) > len(head) else ascii(head)

@@ -1,0 +1,115 @@
+"""Detects a blocked event loop, so that a lost Lease is not wrongly blamed on an API server outage."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+import threading
+import traceback
+from pathlib import PurePath
+from types import FrameType
+
+_ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS  # `*args, **kwargs`
+_OUR_PACKAGES = frozenset({"informer", "eviction"})
+# The packages that this library calls while it decodes or checks an object. They may call the program in turn.
+_INTERMEDIARIES = sys.stdlib_module_names | {
+    "attr",
+    "attrs",
+    "jsonschema",
+    "kubernetes",
+    "kubernetes_asyncio",
+    "msgspec",
+    "pydantic",
+    "yaml",
+}
+
+
+class BlockedLoop:
+    """Measures for how long the running event loop was blocked, by how late a periodic timer fires.
+
+    Args:
+        period: The timer's interval in seconds. Delays below twice this interval are not reported.
+    """
+
+    def __init__(self, period: float) -> None:
+        self._period = period
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._due = self._loop.time() + period
+        self._timer = self._loop.call_later(period, self._tick)
+        self._longest = 0.0
+        self._culprit = ""
+
+    def _tick(self) -> None:
+        self._longest = self._seconds
+        self._due = self._loop.time() + self._period
+        self._timer = self._loop.call_later(self._period, self._tick)
+
+    @property
+    def _seconds(self) -> float:
+        return max(self._longest, self._loop.time() - self._due)
+
+    def forget(self) -> None:
+        """Reset the longest delay. This is called after a successful renewal, which shows that earlier delays did no
+        harm.
+        """
+        self._longest = 0.0
+
+    def stop(self) -> None:
+        """Stop measuring, and keep the result for `describe`."""
+        self._timer.cancel()
+        self._longest, self._due = self._seconds, float("inf")
+
+    def find_culprit(self) -> None:
+        """Record which task and function are blocking the event loop right now, if any.
+
+        Call this from another thread.
+        """
+        task = asyncio.current_task(self._loop)
+        top = sys._current_frames().get(self._thread)
+        if task is None or top is None or self._loop.time() - self._due < self._period:
+            return
+        self._culprit = f" by the task {task.get_name()!r}"
+        if frame := _frame_to_blame(top):
+            code = frame.f_code
+            self._culprit += f", in {code.co_name} ({PurePath(code.co_filename).name}:{frame.f_lineno})"
+
+    def describe(self) -> str:
+        """Describe the longest delay as a clause for an error message, or return an empty string if it was
+        insignificant.
+        """
+        if self._seconds < 2 * self._period:
+            return ""
+        if self._culprit:
+            return f"the event loop was blocked for about {self._seconds:.0f} s{self._culprit}"
+        return f"the event loop was blocked, or the process paused, for about {self._seconds:.0f} s"
+
+
+def _frame_to_blame(top: FrameType) -> FrameType | None:
+    """Return the frame that made the blocking call, which is more useful than a frame deep in a driver.
+
+    That is the innermost coroutine, unless this library has since called a plain function of the program, such as a
+    model's validator, a check, an index function or a handler.
+    """
+    callback = None
+    for frame, _ in traceback.walk_stack(top):  # from the innermost frame outwards
+        package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
+        if package in _OUR_PACKAGES and callback is not None:
+            return callback
+        if frame.f_code.co_flags & inspect.CO_COROUTINE:
+            return frame
+        if callback is not None and frame.f_code.co_flags & _ANY_ARGUMENTS == _ANY_ARGUMENTS:
+            continue  # probably the wrapper of a decorator
+        if _is_written_by_the_program(frame, package):
+            callback = frame
+    return None
+
+
+def _is_written_by_the_program(frame: FrameType, package: str) -> bool:
+    if package in _OUR_PACKAGES or package in _INTERMEDIARIES:
+        return False
+    if not package:  # the generated fast path of a model
+        return False
+    is_generated_constructor = frame.f_code.co_name == "__init__" and frame.f_code.co_filename.startswith("<")
+    return not is_generated_constructor

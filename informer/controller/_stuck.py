@@ -1,0 +1,153 @@
+"""Records the work that a controller is not getting done: keys that keep failing, and objects that await its finalizer.
+
+The gauges read these records at each scrape, possibly from another thread, so they work on copies. Neither record grows
+with the number of healthy objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer._core.quarantined import QuarantinedObject
+from informer.controller._failures import RetryError
+from informer.controller._writes.events import RECONCILE_FAILED, Trouble
+from informer.controller._writes.reconcile_writer import Reconciled
+
+_EVENT_AFTER_SECONDS = 60.0
+
+
+class _Failure(NamedTuple):
+    """A series of failed reconciles of one key.
+
+    Attributes:
+        since: The event loop's time at the first failure.
+        reconciled: The object of the last reconcile. None for a singleton.
+        cause: The description of the last exception. It is empty for a `RetryError`, which gets no Event.
+    """
+
+    since: float
+    reconciled: Reconciled | None
+    cause: str
+
+    @property
+    def uid(self) -> str:
+        return self.reconciled.object.uid if self.reconciled else ""
+
+
+class FailingKeys:
+    """The keys whose last reconcile raised an exception."""
+
+    def __init__(self, controller: str) -> None:
+        self._controller = controller
+        self._clock: Callable[[], float] = time.monotonic  # replaced by that of the loop, which may not be running yet
+        self._failures: dict[str, _Failure] = {}
+
+    def __len__(self) -> int:
+        return len(self._failures)
+
+    def on_failure(self, key: str, reconciled: Reconciled | None, error: Exception) -> None:
+        """Start or continue the series of a key. A recreated object starts a new one."""
+        self._clock = asyncio.get_running_loop().time
+        failure = _Failure(self._clock(), reconciled, "" if isinstance(error, RetryError) else _describe(error))
+        earlier = self._failures.get(key)
+        if earlier is not None and earlier.uid == failure.uid:
+            failure = failure._replace(since=earlier.since)
+        self._failures[key] = failure
+
+    def forget(self, key: str) -> None:
+        """End the series of a key that has succeeded, or whose object was deleted."""
+        self._failures.pop(key, None)
+
+    @property
+    def oldest_seconds(self) -> float:
+        """The age of the oldest series, or 0 if there is none."""
+        now = self._clock()
+        return max((now - failure.since for failure in self._failures.copy().values()), default=0.0)
+
+    def troubles(self) -> Iterator[Trouble]:
+        """Yield a warning for each object that has been failing for a minute."""
+        now = self._clock()
+        for since, reconciled, cause in self._failures.values():
+            if reconciled is not None and cause and now - since >= _EVENT_AFTER_SECONDS:
+                message = partial(_failure_message, self._controller, cause)
+                yield Trouble(
+                    reconciled.resource, reconciled.object, RECONCILE_FAILED, (self._controller, cause), message
+                )
+
+
+def _describe(error: Exception) -> str:
+    """Describe an exception without its text, which may quote a Secret to anyone who can read Events."""
+    name = type(error).__name__
+    return f"{name} (HTTP {error.status})" if isinstance(error, ApiError) and error.status else name
+
+
+def _failure_message(controller: str, cause: str) -> str:
+    return f"controller {controller} has not succeeded for over a minute, and last failed with {cause}; see its log"
+
+
+class _Deletion(NamedTuple):
+    uid: str
+    began_at: float  # the deletionTimestamp, in seconds since the epoch
+    finalizers: tuple[str, ...]
+
+
+class Terminating:
+    """The objects that are being deleted.
+
+    All are recorded whatever their finalizers, because the controller may get its finalizer later.
+
+    Attributes:
+        finalizers: The current and former names of the controller's finalizer.
+    """
+
+    def __init__(self, on_first_seen: Callable[[str], None]) -> None:
+        self.finalizers: frozenset[str] = frozenset()
+        self._on_first_seen = on_first_seen
+        self._deletions: dict[str, _Deletion] = {}
+
+    def note(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Record an object's new state. Call `on_first_seen` if it has just begun to wait for the finalizer."""
+        earlier = self._deletions.pop(obj.key, None)
+        if isinstance(obj, KubeObject) and b"deletionTimestamp" not in obj.raw:
+            return  # This spares a standby from decoding the metadata of every object.
+        timestamp = obj.metadata.deletion_timestamp
+        if timestamp is None:
+            return
+        deletion = self._deletions[obj.key] = _Deletion(obj.uid, _epoch_seconds(timestamp), obj.metadata.finalizers)
+        if self._is_held(deletion) and (earlier is None or earlier.uid != obj.uid):
+            self._on_first_seen(obj.key)
+
+    def forget(self, key: str) -> None:
+        """Drop an object that no longer exists, or that the controller no longer watches."""
+        self._deletions.pop(key, None)
+
+    def held_keys(self) -> list[str]:
+        """Return the keys of the objects that wait for the controller's finalizer."""
+        return [key for key, deletion in self._deletions.items() if self._is_held(deletion)]
+
+    @property
+    def oldest_seconds(self) -> float:
+        """For how long the oldest of those objects has been terminating.
+
+        This is never negative, although a pod's deletionTimestamp includes its grace period.
+        """
+        now = time.time()
+        held = filter(self._is_held, self._deletions.copy().values())
+        return max([0.0, *(now - deletion.began_at for deletion in held)])
+
+    def _is_held(self, deletion: _Deletion) -> bool:
+        return not self.finalizers.isdisjoint(deletion.finalizers)
+
+
+def _epoch_seconds(timestamp: str) -> float:
+    try:
+        return datetime.fromisoformat(timestamp).timestamp()
+    except ValueError:  # Only a custom source can deliver such a timestamp.
+        return time.time()

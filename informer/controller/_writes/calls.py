@@ -1,0 +1,118 @@
+"""Run the write calls of one reconcile: in order for each object, within a time limit, and safe from cancellation."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias, TypeVar
+
+from informer._core.errors import ApiError
+from informer._core.resource import Resource
+from informer._core.tasks import QuietTask
+from informer._listerwatcher import timeouts
+from informer.controller._failures import is_bug, requested_wait
+from informer.controller._writes.observed_state import ObservedState
+from informer.controller._writes.record.history import History
+from informer.controller._writes.send.results import ObjectId, object_id
+
+T = TypeVar("T")
+
+_Undo: TypeAlias = Callable[[], Awaitable[None]]
+
+
+class Calls:
+    """The write calls of one reconcile. A call may consist of several requests.
+
+    Attributes:
+        in_flight: The tasks of the calls that have not finished.
+    """
+
+    def __init__(self, observed: ObservedState, history: History) -> None:
+        self.in_flight: set[asyncio.Future[Any]] = set()
+        self._is_closed = False
+        self._observed = observed
+        self._history = history
+        self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def run(
+        self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], *, undo: _Undo | None = None
+    ) -> T:
+        """Run a call that writes one object, and run `undo` if the call fails.
+
+        The call has a task of its own, and continues if the reconcile is cancelled. Otherwise we would not learn
+        whether the server has stored the write, and the next reconcile could act on a cache that lacks it.
+        """
+        if self._is_closed:
+            raise RuntimeError(
+                f"{resource} {key} was not written, because the reconcile that started this task has failed;"
+                " use an asyncio.TaskGroup, which cancels the other tasks if one fails"
+            )
+        has_caller = True
+        task = QuietTask(
+            self._run_in_order(resource, key, call, undo),
+            is_bug=lambda error: not has_caller and is_bug(error),  # Nothing else would report it.
+            sensitive=resource.sensitive,
+        )
+        self.in_flight.add(task)
+        task.add_done_callback(self._on_done)
+        try:
+            # After a cancellation, `asyncio.shield` in Python 3.14 would log the call's error with its variables.
+            await asyncio.wait([task])
+        finally:
+            has_caller = False
+        return task.result()
+
+    def close(self) -> None:
+        """Reject further calls, because a task that outlives a failed reconcile would write beside its retry."""
+        self._is_closed = True
+
+    async def finish(self) -> None:
+        """Wait for the calls that are still running after the reconcile function has ended."""
+        while self.in_flight:
+            await asyncio.wait(self.in_flight)
+
+    def cancel(self) -> None:
+        """Cancel the running calls, because another process may have become the leader."""
+        for task in self.in_flight:
+            task.cancel()
+
+    def _on_done(self, task: asyncio.Future[Any]) -> None:
+        self.in_flight.discard(task)
+        if not task.cancelled():
+            task.exception()  # a cancelled reconcile never retrieves the exception, and asyncio would log that
+
+    async def _run_in_order(
+        self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], undo: _Undo | None
+    ) -> T:
+        """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
+        deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
+        async with self._locks[object_id(resource, key)]:
+            try:
+                return await self._run_until(deadline, resource, key, call)
+            except Exception:
+                if undo:
+                    await undo()
+                raise
+
+    async def _run_until(self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]]) -> T:
+        """Run a call, and repeat it after a Retry-After that fits before the deadline.
+
+        The whole call is repeated and not only the rejected request, because its checks are out of date after the wait.
+        """
+        while True:
+            self._observed.begin_call(resource, key)
+            try:
+                async with asyncio.timeout_at(deadline):
+                    return await call()
+            except TimeoutError as error:
+                message = f"the write to {key}: no answer within {timeouts.ONE_OBJECT:g} s"
+                raise ApiError(message, reason="Timeout") from error
+            except ApiError as error:
+                wait_seconds = requested_wait(error)
+                if not wait_seconds or asyncio.get_running_loop().time() + wait_seconds >= deadline:
+                    # Delay the next reconcile now, because the reconcile function may catch the error.
+                    self._history.honour_retry_after(error)
+                    raise
+            # This blocks a worker on purpose. A free worker would send the next key's writes to an overloaded server.
+            await asyncio.sleep(wait_seconds)

@@ -1,0 +1,72 @@
+"""`Condition`, and the rules for merging conditions into `status.conditions`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from attrs import frozen
+
+from informer._core.arguments import wrong_type
+
+CONDITIONS = ("status", "conditions")
+"""The path of the conditions. They are set through `Condition` arguments, and some belong to other controllers."""
+_MESSAGE_CHARACTERS = 32768
+"""The `maxLength` of a message in the schema of `metav1.Condition`. A longer message fails the whole status update."""
+
+
+@frozen
+class Condition:
+    """One entry of `status.conditions`, passed as a separate argument of `Context.patch_status` or `patch_object`.
+
+    A call such as `patch_status({}, condition)` converts `status` to a string, and adds `observedGeneration` and
+    `lastTransitionTime`. The time changes only when `status` changes. A `Condition` inside a patch or another body
+    raises TypeError.
+
+    Attributes:
+        type: The name of the condition, such as `Ready`. It replaces the stored condition of the same type.
+        status: True or False, or None for `Unknown`.
+        reason: The cause of the status as one word in CamelCase, for programs to read.
+        message: The cause as a sentence, for people to read. It is truncated to 32,768 characters.
+
+    Raises:
+        TypeError: `status` is another value, such as a number. The strings "True", "False" and "Unknown" are accepted.
+    """
+
+    type: str
+    status: bool | None
+    reason: str
+    message: str = ""
+
+    def __attrs_post_init__(self) -> None:
+        if _status_text(self) not in {"True", "False", "Unknown"}:
+            raise wrong_type("the status of a Condition", self.status, "True, False, or None for Unknown")
+
+
+def _status_text(condition: Condition) -> str:
+    return "Unknown" if condition.status is None else str(condition.status)
+
+
+def merge_conditions(
+    before: Sequence[Mapping[str, Any]], conditions: Sequence[Condition], generation: int
+) -> list[dict[str, Any]]:
+    """Return the whole new list of conditions. Existing types keep their position, and new types are appended."""
+    merged = {str(one.get("type")): dict(one) for one in before}
+    for condition in {one.type: one for one in conditions}.values():  # the last one of each type counts
+        old = merged.get(condition.type, {})
+        status = _status_text(condition)
+        if old.get("status") == status and "lastTransitionTime" in old:
+            transition_time = old["lastTransitionTime"]
+        else:
+            transition_time = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        merged[condition.type] = {
+            "type": condition.type,
+            "status": status,
+            "reason": condition.reason,
+            "message": (condition.message or "")[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
+            "lastTransitionTime": transition_time,
+        }
+        if generation:  # some kinds have no `metadata.generation`
+            merged[condition.type]["observedGeneration"] = generation
+    return list(merged.values())

@@ -1,0 +1,223 @@
+"""Record the Kubernetes Events that `kubectl describe` shows, rate limited like client-go. `Delivery` writes them."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Iterable
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, NamedTuple
+
+from attrs import define, evolve
+
+from informer._client.lister_watcher import CallsApi
+from informer._core import fix_commands
+from informer._core.masking import MASK
+from informer._core.objects import KubeObject
+from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
+from informer._core.quarantined import QuarantinedObject, summarize
+from informer._core.resource import Resource
+from informer.controller._writes.event_delivery import Delivery, Series
+
+UNREADABLE = "Unreadable"
+"""The `reason` of the Event about a quarantined object."""
+RECONCILE_FAILED = "ReconcileFailed"
+"""The `reason` of the Event about an object whose reconciles keep failing."""
+BURST = 25
+"""How many Events of one type an object can get at once. It then gets one every `REFILL_SECONDS`, as in client-go."""
+REFILL_SECONDS = 300.0
+_MESSAGE = 1000  # the longest message in bytes; the API server rejects more than 1024
+_KNOWN = 4096  # how many objects, and how many distinct Events, are remembered
+_LOOK_EVERY = 10.0  # seconds between two scans for troubles
+_REPEAT_SECONDS = 1800.0  # the server deletes an Event an hour after its last update
+
+
+class Trouble(NamedTuple):
+    """A lasting problem of an object, for which the library keeps a Warning Event.
+
+    Attributes:
+        resource: The resource of the object.
+        obj: The object.
+        reason: The `reason` of the Event.
+        details: Identifies the problem. If it changes, the object gets another Event.
+        message: Returns the message of the Event.
+    """
+
+    resource: Resource
+    obj: KubeObject | QuarantinedObject
+    reason: str
+    details: Hashable
+    message: Callable[[], str]
+
+
+@define
+class _Allowance:
+    """A token bucket for one object: how many Events it had `left` at the time `at`."""
+
+    left: float
+    at: float
+
+
+class EventRecorder:
+    """Writes Events in the background. A repeated Event increments its `count`, and a failure affects no reconcile.
+
+    It needs the RBAC verbs `create` and `patch` on `events` in the namespaces of the objects, and in `default` for
+    cluster-scoped objects. Without those permissions it logs a warning and drops the Events.
+
+    Args:
+        api: The Kubernetes client.
+        component: The name of the reporter, which `kubectl describe` shows as "From".
+        kind_of: Returns the kind of a resource. `kubectl describe` needs the kind to find the Event.
+        now: Returns the wall-clock time, with a time zone.
+    """
+
+    def __init__(
+        self,
+        api: CallsApi,
+        component: str,
+        kind_of: Callable[[Resource], Awaitable[str]],
+        *,
+        now: Callable[[], datetime] = lambda: datetime.now(UTC),
+    ) -> None:
+        self._component = component
+        self._delivery = Delivery(api, kind_of, now)
+        self._series: OrderedDict[str, Series] = OrderedDict()
+        self._allowances: OrderedDict[tuple[str, bool, bool], _Allowance] = OrderedDict()
+
+    def record(
+        self, resource: Resource, obj: KubeObject | QuarantinedObject, reason: str, message: str, *, warning: bool
+    ) -> None:
+        """Queue an Event about an object, or drop it if a rate limit is exceeded. This never blocks and never raises.
+
+        Args:
+            resource: The resource of the object.
+            obj: The object that the Event is about.
+            reason: One word in CamelCase.
+            message: A sentence for people. A long message is truncated.
+            warning: Give the Event the type Warning instead of Normal.
+        """
+        if not self._is_allowed(obj.uid or obj.key, reason, warning=warning):
+            return
+        text = message.encode("utf-8", "replace")  # a lone surrogate must not fail the reconcile
+        message = excerpt(text.decode(), _MESSAGE - 30) if len(text) > _MESSAGE else text.decode()
+        parts = (str(resource), obj.key, obj.uid, self._component, reason, message)
+        digest = hashlib.sha256("\0".join(parts).encode("utf-8", "replace")).hexdigest()[:16]
+        series = self._series.get(digest)
+        if series is None:
+            slug = re.sub(r"[^a-z0-9-]+", "-", obj.name.lower()).strip("-")[:200].rstrip("-")
+            # The name is deterministic, so after a restart we increment the existing Event instead of adding another.
+            name = f"{slug or resource.plural}.{digest}"
+            series = self._series[digest] = Series(
+                resource, self._event(name, resource, obj, reason, message, warning=warning)
+            )
+            if len(self._series) > _KNOWN:
+                self._series.popitem(last=False)
+        self._series.move_to_end(digest)
+        if warning:
+            series.event["type"] = "Warning"
+        self._delivery.add(series)
+
+    def _is_allowed(self, uid: str, reason: str, *, warning: bool) -> bool:
+        """Take one token from an object's bucket. Return False if the bucket is empty."""
+        # Routine Events can keep a bucket empty. So each type has its own, as in client-go, and so do the library's
+        # warnings.
+        bucket = (uid, warning, reason in {UNREADABLE, RECONCILE_FAILED})
+        now = asyncio.get_running_loop().time()
+        allowance = self._allowances.get(bucket) or _Allowance(BURST, now)
+        allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)
+        allowance.at = now
+        self._allowances[bucket] = allowance
+        self._allowances.move_to_end(bucket)
+        if len(self._allowances) > _KNOWN:
+            self._allowances.popitem(last=False)
+        if allowance.left < 1:
+            return False
+        allowance.left -= 1
+        return True
+
+    async def run(self) -> None:
+        """Write the queued Events until this task is cancelled."""
+        await self._delivery.run()
+
+    async def flush(self, seconds: float) -> None:
+        """Wait until all queued Events are written, but at most for `seconds`."""
+        await self._delivery.flush(seconds)
+
+    def _event(
+        self,
+        name: str,
+        resource: Resource,
+        obj: KubeObject | QuarantinedObject,
+        reason: str,
+        message: str,
+        *,
+        warning: bool,
+    ) -> dict[str, Any]:
+        involved = {
+            "apiVersion": resource.api_version,
+            "name": obj.name,
+            "namespace": obj.namespace,
+            "uid": obj.uid,
+            "resourceVersion": obj.resource_version,
+        }
+        return {
+            "apiVersion": "v1",
+            "kind": "Event",
+            "metadata": {"name": name, "namespace": obj.namespace or "default"},
+            "involvedObject": {key: value for key, value in involved.items() if value},
+            "type": "Warning" if warning else "Normal",
+            "reason": reason,
+            "message": message,
+            "source": {"component": self._component},
+        }
+
+
+async def report_troubles(events: EventRecorder, troubles: Callable[[], Iterable[Trouble]]) -> None:
+    """Keep a Warning Event on each object that has a trouble, by renewing the Event before it expires."""
+    reported_at: dict[Hashable, float] = {}
+    while True:
+        now = asyncio.get_running_loop().time()
+        earlier, reported_at = reported_at, {}
+        for resource, obj, reason, details, message in troubles():
+            identity = resource, obj.key, obj.uid, reason, details
+            at = earlier.get(identity)
+            if at is None or now - at >= _REPEAT_SECONDS:
+                events.record(resource, obj, reason, message(), warning=True)
+                at = now
+            reported_at[identity] = at
+        await asyncio.sleep(_LOOK_EVERY)
+
+
+def unreadable(entry: QuarantinedObject) -> Trouble:
+    """Return the trouble of a quarantined object."""
+    return Trouble(entry.resource, entry, UNREADABLE, entry.summary, partial(_unreadable, entry))
+
+
+def _unreadable(entry: QuarantinedObject) -> str:
+    """Return the message for a quarantined object. The advice is left out if it would be truncated.
+
+    It has no value, because the role `view` can read Events, even those of a custom resource that it cannot read.
+    """
+    entry = evolve(entry, problems=tuple(map(_without_value, entry.problems)))
+    text = f"cannot be read and is withheld: {summarize(entry.problems, _name_field)}"
+    advice = fix_commands.advice(entry).sentence(" ; ")
+    whole = f"{text}. {advice}" if advice else text
+    return whole if len(whole.encode()) <= _MESSAGE else text
+
+
+def _without_value(problem: Problem) -> Problem:
+    if isinstance(problem, KnownBadProblem):
+        return problem  # its reason comes from the program
+    # A fix command must still know whether the field exists, and whether it is an object.
+    is_scalar = problem.value and not problem.value.startswith(("{", "["))
+    return concealed(problem, MASK if is_scalar else problem.value, "")
+
+
+def _name_field(problem: Problem) -> str:
+    if not problem.path:
+        return problem.reason if isinstance(problem, KnownBadProblem) else "the operator's log has the reason"
+    text = f"{excerpt(problem.path_text)} is {'invalid' if problem.value else 'missing or invalid'}"
+    return f"{text} (expected: {problem.expected})" if problem.expected else text

@@ -1,0 +1,115 @@
+"""Predict the effect of a JSON merge patch (RFC 7386) on a stored value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from informer._codec.json_equality import same_json
+from informer._core.problems import Path
+
+
+def is_noop(stored: Any, patch: Any) -> bool:
+    """Return whether a merge patch would leave the stored value unchanged."""
+    if not isinstance(patch, dict):
+        return same_json(patch, stored)
+    if not isinstance(stored, dict):
+        return False
+    for name, value in patch.items():
+        if value is None:  # null removes the field
+            if name in stored:
+                return False
+        elif name not in stored or not is_noop(stored[name], value):
+            return False
+    return True
+
+
+def is_copy(stored: Any, patch: Any) -> bool:
+    """Return whether a patch only repeats a stored value, perhaps after a round trip through a client's class.
+
+    Such a class drops nulls and unknown fields, also in list items, and writes UTC as `+00:00`.
+    """
+    if isinstance(patch, dict) and isinstance(stored, dict | None):
+        return all(is_copy((stored or {}).get(name), value) for name, value in patch.items())
+    if isinstance(patch, list) and isinstance(stored, list | None):
+        return len(patch) == len(stored or ()) and all(map(is_copy, stored or (), patch))
+    if isinstance(patch, str) and isinstance(stored, str):
+        return stored in (patch, patch.replace("+00:00", "Z"))
+    return same_json(patch, stored)
+
+
+def targeted_values(stored: Any, patch: Any) -> Any:
+    """Return the stored value reduced to the fields that a patch mentions."""
+    if isinstance(patch, dict) and isinstance(stored, dict):
+        return {name: targeted_values(stored[name], value) for name, value in patch.items() if name in stored}
+    return stored
+
+
+def replacing(stored: Any, wanted: Any) -> Any:
+    """Return the merge patch that turns `stored` into exactly `wanted`, by setting the surplus keys to null."""
+    if isinstance(stored, Mapping) and isinstance(wanted, Mapping):
+        return dict.fromkeys(stored) | {name: replacing(stored.get(name), value) for name, value in wanted.items()}
+    return wanted
+
+
+def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the smallest merge patch that turns one object into another. Outside lists, a new null means absent."""
+    patch: dict[str, Any] = {name: None for name in before if name not in after}
+    for name, new in after.items():
+        old = before.get(name)
+        if not isinstance(new, dict):
+            if not same_json(old, new):
+                patch[name] = new
+        elif not isinstance(old, dict):
+            patch[name] = difference({}, new)
+        elif inner := difference(old, new):
+            patch[name] = inner
+    return patch
+
+
+def with_removals(
+    patch: Mapping[str, Any],
+    before: Mapping[str, Any],
+    after: Mapping[str, Any],
+    counts: Callable[[Path], bool],
+    path: Path = (),
+) -> dict[str, Any]:
+    """Return a patch that also removes each field that only the first of two states has, if its path `counts`."""
+    result = dict(patch)
+    for name, value in before.items():
+        if name not in after and counts((*path, name)):
+            result[name] = None
+        elif isinstance(value, dict) and isinstance(after.get(name), dict):
+            inner = with_removals(patch.get(name) or {}, value, after[name], counts, (*path, name))
+            if inner:
+                result[name] = inner
+    return result
+
+
+def leaves(patch: Mapping[str, Any], path: Path = ()) -> Iterator[tuple[Path, Any]]:
+    """Yield the path and value of each field that a patch sets or removes. A list is one field, as is an empty map."""
+    for name, value in patch.items():
+        if isinstance(value, dict) and value:
+            yield from leaves(value, (*path, name))
+        else:
+            yield (*path, name), value
+
+
+def value_at(value: Any, path: Path) -> Any:
+    """Return the value at a path through nested maps, or None if there is none."""
+    for name in path:
+        value = value.get(name) if isinstance(value, dict) else None
+    return value
+
+
+def with_value(fields: Any, path: Path, value: Any) -> dict[str, Any]:
+    """Return a copy of nested maps that has a value at a path. None removes the field."""
+    copy = dict(fields) if isinstance(fields, dict) else {}
+    name = path[0]
+    if len(path) == 1 and value is None:
+        copy.pop(name, None)
+    elif len(path) == 1:
+        copy[name] = value
+    elif value is not None or name in copy:
+        copy[name] = with_value(copy.get(name), path[1:], value)
+    return copy

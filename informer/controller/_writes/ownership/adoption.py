@@ -1,0 +1,185 @@
+"""Decide whether a call may apply, reuse or delete an existing object, and raise the error that says why not.
+
+`provenance.is_own` tells whether an object is the operator's own. Any other object must be adopted first, and an object
+of another controller is never adopted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Sequence
+from typing import NoReturn
+
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer.controller._failures import RetryError
+from informer.controller._writes.managed_fields import owner_uids
+from informer.controller._writes.ownership.owner_references import (
+    Reference,
+    controller_of,
+    controller_reference,
+    identity,
+    references_of,
+)
+from informer.controller._writes.ownership.provenance import (
+    MARKER_ANNOTATION,
+    creator_name,
+    hand_over_command,
+    has_creator,
+    is_own,
+    is_reconciled_or_its_child,
+)
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.send.request import Request
+
+_log = logging.getLogger("informer.controller")
+
+_COLLECTION_SECONDS = 300.0
+"""How long the garbage collector may take to delete a dependent before we warn."""
+
+
+async def require_appliable(
+    reconcile: ReconcileWriter,
+    resource: Resource,
+    obj: KubeObject,
+    wanted: Sequence[Reference],
+    *,
+    is_permitted: bool,
+    takes_fields: bool,
+) -> None:
+    """Raise unless an apply may write an existing object.
+
+    Args:
+        reconcile: The reconcile that makes the apply.
+        resource: The resource of the object.
+        obj: The existing object.
+        wanted: The owner references that the apply would set.
+        is_permitted: The apply may write the object even if it is not the operator's own, as with `adopt=True`.
+        takes_fields: The apply has a `take_fields_of` that would take fields from other field managers.
+
+    Raises:
+        ValueError: The object belongs to another controller, or would have to be adopted.
+        RetryError: The object is about to be garbage collected with a predecessor of the reconciled object.
+    """
+    if is_reconciled_or_its_child(reconcile, obj):
+        return
+    may_write = is_permitted or is_own(reconcile, obj)
+    controller = controller_of(references_of(obj))
+    if controller:
+        names_controller = controller["uid"] in {one["uid"] for one in wanted}
+        leaves_controller_alone = not takes_fields and not controller_of(wanted)
+        if not (may_write and (names_controller or leaves_controller_alone)):
+            await _reject_controlled(reconcile, resource, obj, controller)
+    elif not may_write:
+        raise ValueError(
+            f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
+            " Choose another name, pass shared=True to only add fields, or pass adopt=True to take over all such objects."
+            f" To make it the operator's own, as after a restore, run: {hand_over_command(reconcile, resource, obj)}"
+        )
+
+
+def field_conflict(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, conflict: str) -> ValueError:
+    """Return the error for a shared apply that would overwrite another manager's field in someone else's object."""
+    return ValueError(
+        f"{resource} {obj.key} exists and this operator has not made it, so shared=True may only add fields: {conflict}."
+        " Leave those fields out, or pass adopt=True to overwrite them."
+        f" To make it the operator's own, run: {hand_over_command(reconcile, resource, obj)}"
+    )
+
+
+async def require_reusable(
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, wanted: Sequence[Reference]
+) -> None:
+    """Raise if `get_or_create` has found the child of another parent, because that is deleted with that parent.
+
+    An object that another program provides, such as the Secret of a SealedSecret, may be used.
+    """
+    controller = controller_of(references_of(obj))
+    if controller is None or is_reconciled_or_its_child(reconcile, obj):
+        return
+    await require_no_earlier_owner(reconcile, resource, obj)
+    wanted_controller = controller_of(wanted)
+    if wanted_controller is None or wanted_controller["uid"] == controller["uid"]:
+        return
+    if await _is_of_reconciled_kind(reconcile, controller) or is_own(reconcile, obj):
+        await _reject_controlled(reconcile, resource, obj, controller)
+
+
+async def is_foreign(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is someone else's, so that `delete` must leave it unless the caller insists."""
+    references = references_of(obj)
+    if reconcile.reconciled and reconcile.uid in {obj.uid, *(one["uid"] for one in references)}:
+        return False
+    controller = controller_of(references)
+    if controller and await _is_of_reconciled_kind(reconcile, controller):
+        return True  # the operator may have made it, but for another parent
+    return not is_own(reconcile, obj)
+
+
+def is_dependent(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether the reconciled object controls an object, or has been one of its owners since we created it."""
+    reference = next((one for one in obj.metadata.owner_references if one.uid == reconcile.uid), None)
+    if reference is None:
+        return False
+    return bool(reference.controller) or reference.uid in owner_uids(obj, {creator_name(reconcile)})
+
+
+async def disown(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:
+    """Remove the reference to the reconciled object. An apply cannot do that if `create`, for example, has set it."""
+    others = [one for one in references_of(obj) if one["uid"] != reconcile.uid]
+    metadata: dict[str, object] = {
+        "uid": obj.uid,
+        "resourceVersion": obj.resource_version,
+        "ownerReferences": others or None,
+    }
+    if has_creator(reconcile, obj):  # the reference may be its only field, and so the only evidence that it is ours
+        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name}
+    request = Request.merge_patch({"metadata": metadata})._replace(query={"fieldManager": creator_name(reconcile)})
+    return await reconcile.write(resource, obj.key, request)
+
+
+async def _is_of_reconciled_kind(reconcile: ReconcileWriter, owner: Reference) -> bool:
+    if reconcile.reconciled is None:
+        return False
+    return identity(owner)[:2] == identity(await controller_reference(reconcile))[:2]
+
+
+async def _reject_controlled(
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, controller: Reference
+) -> NoReturn:
+    await require_no_earlier_owner(reconcile, resource, obj)
+    raise ValueError(f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}")
+
+
+async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
+    """Raise RetryError if an object is controlled by a deleted predecessor of the reconciled object.
+
+    The predecessor had the same name and another uid. The garbage collector is about to delete its dependents.
+    """
+    controller = controller_of(references_of(obj))
+    if reconcile.reconciled is None or controller is None or controller["uid"] == reconcile.uid:
+        return
+    if identity(controller)[:3] == identity(await controller_reference(reconcile))[:3]:
+        earlier = f"{controller['kind']} {controller['name']}"
+        _warn_if_not_collected(reconcile, resource, obj, earlier)
+        raise RetryError(f"{resource} {obj.key} still belongs to an earlier {earlier}, with which it goes")
+
+
+def _warn_if_not_collected(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, owner: str) -> None:
+    """Warn once about a dependent that outlasts `_COLLECTION_SECONDS`, because a RetryError is only logged at INFO.
+
+    If an owner is recreated while the garbage collector is disconnected, the collector misses it until it restarts.
+    """
+    now = asyncio.get_running_loop().time()
+    deadlines = reconcile.history.collection_deadlines
+    if now < deadlines.setdefault(obj.uid, now + _COLLECTION_SECONDS):
+        return
+    deadlines[obj.uid] = math.inf
+    text = (
+        "controller %s: %s waits for %s %s, which still belongs to an earlier %s and has not been garbage-collected;"
+        " see docs/on-call.md#a-child-of-a-deleted-owner-remains"
+    )
+    extra = {"controller": reconcile.controller, "key": reconcile.key}
+    _log.warning(text, reconcile.controller, reconcile.key, resource, obj.key, owner, extra=extra)

@@ -1,0 +1,145 @@
+"""Tell the operator's own objects from everyone else's, and leave the evidence for that in the objects.
+
+`is_own` has the rule. Most of its evidence is in `managedFields`, where the operator appears under three kinds of name:
+
+- The name of the `Manager`, for an ordinary apply or a patch.
+- `creator_name`, for `create` and `get_or_create`.
+- One name for each reconciled object that applies with `shared=True`. We call such an entry a *contribution*. It does
+  not make an object ours, because a contribution may be made to anyone's object.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from typing import Any
+
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer.controller._writes.managed_fields import applied_fields, entries, manager_name
+from informer.controller._writes.ownership.owner_references import controller_of, references_of
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.send.request import Request
+
+MARKER_ANNOTATION = "kube-informer/applied-by"
+"""An annotation that we apply so that we still own one field after a person has edited all the others.
+
+Its value proves nothing. What counts is that `managedFields` lists it under one of the operator's field managers.
+"""
+_HAND_OVER_ANNOTATION = "kube-informer/handed-over-to"
+"""The annotation with which a person makes an object the operator's own."""
+
+
+def creator_name(reconcile: ReconcileWriter) -> str:
+    """Return the field manager for objects that are created once.
+
+    It differs from the operator's usual field manager, whose next apply would remove the fields set at creation.
+    """
+    return manager_name(reconcile.writer.name, "created")
+
+
+def is_own(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is the operator's own. Another object may control it nevertheless."""
+    if is_reconciled_or_its_child(reconcile, obj):
+        return True
+    return _has_lasting_evidence(reconcile, obj) or _has_only_our_fields(reconcile, obj)
+
+
+def is_reconciled_or_its_child(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is the reconciled object, or has it as its controller."""
+    if reconcile.reconciled is None:
+        return False
+    if obj.uid == reconcile.uid:
+        return True
+    controller = controller_of(references_of(obj))
+    return controller is not None and controller["uid"] == reconcile.uid
+
+
+def contributors(reconcile: ReconcileWriter, obj: KubeObject) -> set[str]:
+    """Return the field managers of the contributions to an object."""
+    prefix = f"{reconcile.writer.name}/"
+    return {manager for manager in applied_fields(obj) if manager.startswith(prefix)} - {creator_name(reconcile)}
+
+
+def _has_lasting_evidence(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is ours for a reason that still holds after another client has added a field."""
+    if reconcile.writer.name in applied_fields(obj) or has_creator(reconcile, obj):
+        return True
+    if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
+        return True
+    return any(owns_marker(obj, manager) for manager in contributors(reconcile, obj))
+
+
+def _has_only_our_fields(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether no other manager has a field, apart from the status. Without `managedFields` that is unknown."""
+    managers = {entry.get("manager", "") for entry in entries(obj) if not entry.get("subresource")}
+    return bool(managers) and managers <= {reconcile.writer.name, *contributors(reconcile, obj)}
+
+
+def has_creator(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether `creator_name` owns a field of an object."""
+    creator = creator_name(reconcile)
+    return any(entry.get("manager") == creator for entry in entries(obj))
+
+
+# ---------------------------------------------------------------------- the marker
+
+
+def owns_marker(obj: KubeObject, manager: str) -> bool:
+    """Return whether a field manager has applied the marker annotation."""
+    fields = applied_fields(obj).get(manager, {})
+    return f"f:{MARKER_ANNOTATION}" in fields.get("f:metadata", {}).get("f:annotations", {})
+
+
+def sets_no_field(body: Mapping[str, Any]) -> bool:
+    """Return whether an object that is created from a body would have no entry in `managedFields`."""
+    metadata = {name for name, value in body["metadata"].items() if value}
+    content = {name for name, value in body.items() if value}
+    return metadata <= {"name", "namespace"} and content <= {"apiVersion", "kind", "metadata"}
+
+
+def lacks_marker(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is ours only until another client writes any field of it."""
+    if not _has_only_our_fields(reconcile, obj):
+        return False
+    return not is_reconciled_or_its_child(reconcile, obj) and not _has_lasting_evidence(reconcile, obj)
+
+
+async def mark(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:
+    """Apply the marker under `creator_name`, which must own no other field, because this apply would remove it."""
+    writer = reconcile.writer
+    namespace = {"namespace": obj.namespace} if obj.namespace else {}
+    # The uid keeps the apply from creating an object, and from marking a namesake.
+    metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARKER_ANNOTATION: writer.name}}
+    body = {"apiVersion": resource.api_version, "kind": await writer.kind_of(resource), "metadata": metadata}
+    return await reconcile.write(resource, obj.key, Request.apply(body, creator_name(reconcile), force=True))
+
+
+async def preserve_marker(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, manager: str) -> KubeObject:
+    """Apply the marker under `creator_name` before a field manager releases it, so that the object stays ours.
+
+    The first release does this and not the last, because concurrent releases cannot tell which of them is the last.
+    """
+    if owns_marker(obj, manager) and not has_creator(reconcile, obj):
+        return await mark(reconcile, resource, obj)
+    return obj
+
+
+# ---------------------------------------------------------------------- handing an object over
+
+
+def hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
+    """Return a command with which a person makes an object the operator's own.
+
+    It must not be a `kubectl apply --server-side`. If the object was made by a client-side apply, then kubectl moves
+    all of its fields to the given field manager, and removes those that the new body lacks.
+    """
+    words = ["kubectl", "annotate", str(resource) if resource.group else resource.plural, obj.name]
+    if obj.namespace:
+        words += ["-n", obj.namespace]
+    return shlex.join([*words, "--overwrite", f"{_HAND_OVER_ANNOTATION}={_hand_over_value(reconcile, obj)}"])
+
+
+def _hand_over_value(reconcile: ReconcileWriter, obj: KubeObject) -> str:
+    """Return the value of `_HAND_OVER_ANNOTATION`. The uid keeps a copy or a namesake from being handed over too."""
+    return f"{reconcile.writer.name}/{obj.uid}"

@@ -1,0 +1,174 @@
+"""Keep a patch that replaces a list from undoing what another client has changed in that list.
+
+The caller may have built the new list from any state that the reconcile has read, so each of those states counts.
+
+1. `at_risk` selects the replaced fields that may hold a list which the caller has read. Only a patch with such a field
+   needs a resourceVersion precondition.
+2. `_changes_by_others` compares a list as it was read with the stored one, and subtracts this reconcile's own changes.
+3. `require_nothing_undone` raises if the new list lacks an item that was added, or has one that was removed.
+
+Items are compared by value, so a changed item counts as one removal and one addition.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any, TypeAlias
+
+from informer._codec.json_equality import canonical_json
+from informer._codec.raw_json import decode_json
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer._core.problems import Path, path_text
+from informer._core.reads import Read
+from informer._core.resource import Resource
+from informer._core.versions import is_older
+from informer.controller._writes.managed_fields import is_partial
+from informer.controller._writes.noop.merge_patch import is_noop
+from informer.controller._writes.own_changes import OwnChange
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+
+Replaced: TypeAlias = Mapping[Path, Any]
+"""The new value of each field that a patch replaces as a whole. None stands for a removed field."""
+_Items: TypeAlias = Counter[bytes]
+"""The items of a list, as canonical JSON."""
+
+_WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), ("metadata", "managedFields")}
+"""The first two hold only strings. The server changes the third in every write, and an informer may strip it."""
+
+
+class ListConflictError(ApiError):
+    """A patch would undo another client's change to a list. Sending the same patch again cannot help."""
+
+
+def at_risk(reconcile: ReconcileWriter, resource: Resource, key: str, replaced: Replaced) -> Replaced:
+    """Return those of the replaced fields that may hold a list, and that the reconcile has read."""
+    candidates = {
+        path: value
+        for path, value in replaced.items()
+        if not _is_scalar(value) and path[:2] not in _WITHOUT_CALLERS_LISTS
+    }
+    if not candidates:
+        return {}
+    found: dict[Path, Any] = {}
+    for read in reconcile.reads.states(resource, key):
+        content = read.state.to_dict()
+        shown = _shown_in(read.state, candidates)
+        found |= {path: value for path, value in shown.items() if not _is_scalar(_value_at(content, path))}
+    return found
+
+
+def require_nothing_undone(
+    reconcile: ReconcileWriter, resource: Resource, stored: KubeObject, replaced: Replaced
+) -> None:
+    """Raise 409 if replacing fields of the stored object would undo another client's change to a list in them."""
+    now = stored.to_dict()
+    for read in reconcile.reads.states(resource, stored.key):
+        if not _may_differ_by_others(reconcile, resource, read, stored):
+            continue
+        known = read.state.to_dict()
+        own = reconcile.own_changes.since(resource, read.state)
+        for field, value in _shown_in(read.state, replaced).items():
+            for path in sorted({*_list_paths(known, field), *_list_paths(now, field)}):
+                added, removed = _changes_by_others(known, now, own, path)
+                wanted, present = _items(value, path[len(field) :]), _items(now, path)
+                if added & (present - wanted) or removed & (wanted - present):
+                    raise ListConflictError(
+                        f"another client has changed {path_text(path)} of {resource} {stored.key} since this reconcile"
+                        " read it, and the patch would undo that; context.edit() changes a list without such conflicts",
+                        status=409,
+                        reason="Conflict",
+                    )
+
+
+def _may_differ_by_others(reconcile: ReconcileWriter, resource: Resource, read: Read, stored: KubeObject) -> bool:
+    """Return whether a difference between a state that was read and the stored one may be another client's change."""
+    state = read.state
+    if state.uid != stored.uid or state.resource_version == stored.resource_version:
+        return False
+    if is_older(stored.resource_version, state.resource_version):
+        return False  # the precondition will fail, and the next attempt is checked against the live object
+    if not read.is_live and reconcile.observed.may_be_decoded(resource, state):
+        # Whatever `decode` has left out looks like a change. It must not fail every reconcile that writes twice.
+        return reconcile.own_changes.last_version(resource, state) != stored.resource_version
+    return True
+
+
+def _changes_by_others(known: Any, now: Any, own: list[OwnChange], path: Path) -> tuple[_Items, _Items]:
+    """Return the items that other clients have added to a list, and those that they have removed from it."""
+    expected = _items(known, path)  # the list as it would be if only this reconcile had written it
+    for change in own:
+        if not _writes(change.fields, path):
+            continue
+        whole_before = change.whole_before
+        before = _items(whole_before.to_dict(), path) if whole_before else expected
+        after = _items(change.after.to_dict() if change.after else now, path)
+        added, removed = after - before, before - after
+        if not (whole_before and change.after and change.has_precondition):
+            # The difference may include another client's change, so count only what the attempt has asked for.
+            sent = _items(change.fields, path)
+            added, removed = _among(added, sent), removed - _among(removed, sent)
+        expected = expected - removed + added
+    present = _items(now, path)
+    return present - expected, expected - present
+
+
+def _among(items: _Items, sent: _Items) -> _Items:
+    """Return the stored items that correspond to a sent one. The server may have added defaults to them."""
+    unmatched = [decode_json(item) for item in sent.keys() - items.keys()]
+
+    def has_defaults(item: Any) -> bool:
+        return any(is_noop(item, one) for one in unmatched)
+
+    return Counter({item: count for item, count in items.items() if item in sent or has_defaults(decode_json(item))})
+
+
+# ---------------------------------------------------------------------- paths
+
+
+def _shown_in(state: KubeObject, fields: Replaced) -> Replaced:
+    """Return the fields that a state shows. A metadata-only informer shows no others."""
+    if not is_partial(state):
+        return fields
+    return {path: value for path, value in fields.items() if path[:1] == ("metadata",)}
+
+
+def _writes(fields: Any, path: Path) -> bool:
+    """Return whether written fields include a path, or replace something that contains it."""
+    for step in path:
+        if not isinstance(fields, dict):
+            return True
+        if step not in fields:
+            return False
+        fields = fields[step]
+    return True
+
+
+def _list_paths(content: Any, field: Path) -> Iterator[Path]:
+    """Yield the path of a field if it is a list, and otherwise those of the outermost lists in it."""
+    pending = [(field, _value_at(content, field))]
+    while pending:
+        path, value = pending.pop()
+        if isinstance(value, dict):
+            pending += (((*path, name), child) for name, child in value.items())
+        elif isinstance(value, list) and path[:2] not in _WITHOUT_CALLERS_LISTS:
+            yield path
+
+
+def _items(content: Any, path: Path) -> _Items:
+    value = _value_at(content, path)
+    return Counter(map(canonical_json, value) if isinstance(value, list) else ())
+
+
+def _value_at(value: Any, path: Path) -> Any:
+    """Return the value at a path, or None. The path of a JSON Patch may lead through a list."""
+    for step in path:
+        if isinstance(value, list):
+            value = {str(index): item for index, item in enumerate(value)}
+        value = value.get(step) if isinstance(value, dict) else None
+    return value
+
+
+def _is_scalar(value: Any) -> bool:
+    return isinstance(value, str | int | float)

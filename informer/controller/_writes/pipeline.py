@@ -1,0 +1,171 @@
+"""Run a verb through the stages that all writes share. The package docstring describes the stages."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from msgspec.structs import replace
+
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer.controller._writes.managed_fields import is_partial
+from informer.controller._writes.own_changes import OwnChange
+from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
+from informer.controller._writes.ownership.deferred_owners import defer_owner
+from informer.controller._writes.ownership.owner_references import references_of
+from informer.controller._writes.reconcile_writer import may_have_been_stored
+from informer.controller._writes.verb import Attempt, Base, Verb
+
+
+async def execute(verb: Verb) -> KubeObject | None:
+    """Perform a write and return the resulting object, or None if a delete found nothing to delete.
+
+    Stage 1 has already happened: a verb encodes its body in its constructor, because the caller may modify the original
+    as soon as it yields to the event loop. (Only an edit computes its body anew for each attempt.) The other stages
+    wait for earlier writes of this reconcile to the same object, share one time limit, and continue if the reconcile is
+    cancelled (see `calls.py`).
+    """
+    return await verb.reconcile.calls.run(verb.resource, verb.key, partial(_run_in_turn, verb), undo=verb.undo)
+
+
+async def _run_in_turn(verb: Verb) -> KubeObject | None:
+    async with verb.turn():
+        return await _run_stages(verb)
+
+
+async def _run_stages(verb: Verb) -> KubeObject | None:
+    unchanged = await verb.detect_noop_early()
+    if unchanged is not None:
+        return unchanged
+
+    attempt = _plan(verb, await verb.choose_base(), retries=0)
+    while True:
+        try:
+            # Stage 2: detect a no-op.
+            unchanged = await verb.detect_noop(attempt)
+            if unchanged is not None:
+                _update_baselines(verb, attempt, unchanged)
+                return unchanged
+
+            # Stage 3: check the fields, ownership and owner references.
+            await verb.reject_ignored_fields(attempt)
+            await verb.check_ownership(attempt)
+            await verb.check_lists(attempt)
+            await verb.check_owner_references(attempt)
+
+            # Stage 4: send.
+            change = _add_own_change(verb, attempt)
+            response = change.after = await _send(verb, attempt)
+        except (ApiError, asyncio.CancelledError) as error:
+            if attempt.reached_send and may_have_been_stored(error):
+                _update_baselines(verb, attempt, None)
+            if not isinstance(error, ApiError):
+                raise
+            attempt = _plan(verb, await verb.recover(attempt, error), retries=attempt.retries + 1)
+            continue
+        if response is None:
+            return None
+
+        # Stage 5: record.
+        _update_baselines(verb, attempt, response)
+        await _record(verb, attempt, response)
+        if not verb.needs_another_request(response):
+            return response
+        attempt = _plan(verb, response, retries=attempt.retries + 1)
+
+
+def _plan(verb: Verb, base: Base | None, *, retries: int) -> Attempt:
+    """Return a new attempt, planned against a state of the object."""
+    intended = verb.intended(base)
+    before = base if isinstance(base, KubeObject) else None
+    attempt = Attempt(intended=intended, body=intended, base=base, before=before, retries=retries)
+    verb.plan(attempt)
+    return attempt
+
+
+def _add_own_change(verb: Verb, attempt: Attempt) -> OwnChange:
+    """Note an attempt before it is sent, because the server may store it even if it fails."""
+    reconcile = verb.reconcile
+    may_be_decoded = attempt.before is not None and reconcile.observed.may_be_decoded(verb.resource, attempt.before)
+    change = OwnChange(attempt.body, attempt.before, may_be_decoded, attempt.has_precondition)
+    reconcile.own_changes.add(verb.resource, verb.key, change)
+    return change
+
+
+async def _send(verb: Verb, attempt: Attempt) -> KubeObject | None:
+    """Send the request of an attempt, and return the object in the response.
+
+    If the pipeline has added a reference to the reconciled object, that reference gets `blockOwnerDeletion: true`. If
+    the server does not permit that, the request is sent a second time without it.
+    """
+    attempt.reached_send = True
+    await verb.prepare(attempt)
+    if not (verb.owned and attempt.owners):
+        return await verb.send(await verb.request(attempt))
+
+    blocking = BlockOwnerDeletion(verb.reconcile, verb.resource, attempt.base)
+    non_blocking_owners = attempt.owners
+    attempt.set_owners(blocking.add_to(non_blocking_owners))
+    try:
+        return await verb.send(await verb.request(attempt))
+    except ApiError as error:
+        if attempt.owners == non_blocking_owners or not blocking.is_rejection(error):
+            raise
+
+    # The owner may have been deleted while the first request was in flight.
+    attempt.owners_checked = False
+    await verb.check_owner_references(attempt)
+    response = await verb.send(await verb.request(attempt))
+    blocking.remember_rejection()
+    return response
+
+
+def _update_baselines(verb: Verb, attempt: Attempt, result: KubeObject | None) -> None:
+    """Add a sent or skipped write to what the caller knows of the object. `result` is None if the outcome is unknown."""
+    baselines = verb.reconcile.baselines
+    baselines.forget_other_versions(verb.resource, verb.key)
+    for baseline in baselines.of(verb.resource, verb.key):
+        fields = verb.written_fields(attempt, result)
+        if fields is None:
+            baselines.forget(verb.resource, verb.key)
+        elif result is None:
+            baseline.add_uncertain(fields)
+        else:
+            is_whole_object = verb.subresource != "scale" and not is_partial(result)
+            baseline.add_fields(fields, result if is_whole_object else None)
+            if attempt.reached_send and attempt.base:
+                baseline.add_version(attempt.base.resource_version, result.resource_version)
+
+
+async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:
+    """Add a write to the history of the reconciled key. `History.end_reconcile` and `Run` act on it later."""
+    reconcile = verb.reconcile
+    history = reconcile.history
+
+    record = verb.history_record(attempt, response)
+    if history.marker_checks is not None and _can_change_markers(verb):
+        get_cached = partial(reconcile.writer.cached, verb.resource, verb.key)
+        record = replace(record, markers=history.marker_checks.start(response, get_cached))
+        if attempt.before is not None:
+            history.add_own_marker_write(verb.write_id, attempt.before, response)
+    earlier = history.add(verb.write_id, record)
+    if earlier is not None:
+        history.add_fights(await verb.find_fights(attempt, response, earlier), earlier)
+
+    evidence = verb.loop_evidence(attempt, response)
+    if evidence is not None:
+        history.hot_loop.evidence.append(evidence)
+
+    if references_of(attempt.intended):
+        history.add_owners(response)
+
+    if reconcile.finalizing:
+        write_id = (verb.resource, verb.key, verb.write_id[2])  # with the real key, even if the name was generated
+        wanted = await verb.wanted_owners(attempt.intended)
+        await defer_owner(reconcile, write_id, response, wanted, created=attempt.base is None)
+
+
+def _can_change_markers(verb: Verb) -> bool:
+    """Return whether a write can change the labels or annotations of the reconciled object."""
+    return verb.targets_reconciled_object and not verb.subresource

@@ -1,0 +1,433 @@
+"""`Context.apply`: server-side apply of one object, with optimistic concurrency.
+
+- `detect_noop_early` skips the request if the cached object shows that it would be a no-op.
+- `choose_base` picks the *base*: the state of the object that ownership is checked against, usually the cached one.
+- `check_ownership` checks that the object is ours to write. The pipeline then checks that its owners are alive.
+- `prepare` takes over the fields of `take_fields_of` or preserves the marker, and `send` sends the apply.
+- After 409 Conflict, `recover` fetches the live object, and the checks are repeated with that object as the base.
+- `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
+
+If the apply sets an owner or has `take_fields_of`, it carries the base's resourceVersion as a precondition (see `plan`). A
+stale base is then harmless, because the server rejects the write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from informer._codec.json_equality import canonical_json
+from informer._core.errors import ApiError
+from informer._core.objects import KubeObject
+from informer.controller._failures import DeletedError, RetryError, replaced
+from informer.controller._writes import managed_fields
+from informer.controller._writes.migration.field_migration import FieldMigration
+from informer.controller._writes.migration.removed_versions import repair_removed_version
+from informer.controller._writes.noop import server_side_apply
+from informer.controller._writes.ownership import adoption, atomic_lists, provenance
+from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
+from informer.controller._writes.ownership.deferred_owners import forget_owner
+from informer.controller._writes.ownership.owner_references import Reference, references_of
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.record.fights import WriteFight
+from informer.controller._writes.record.history import WriteId, WriteRecord
+from informer.controller._writes.send.request import Request
+from informer.controller._writes.verb import Attempt, Verb, is_another_object
+from informer.controller._writes.verbs.apply_errors import explain_rejection
+from informer.controller._writes.verbs.apply_request import applied_body, apply_request
+from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMode
+
+_ATTEMPTS_WITH_PRECONDITION = 5
+"""If the object changes before each of these attempts, the apply drops its resourceVersion precondition.
+
+It then relies on the read just before it, and on live reads of the owners. An apply that creates the object or that
+is made by a finalizer always keeps its precondition.
+"""
+
+
+class Apply(Verb):
+    """One call of `Context.apply`.
+
+    An apply is never planned against a quarantined object. So `attempt.before` is the state that `choose_base` or
+    `recover` returned, even after `prepare` has replaced `attempt.base`.
+    """
+
+    def __init__(self, reconcile: ReconcileWriter, spec: ApplySpec) -> None:
+        owned = spec.mode is OwnershipMode.CONTROLLER
+        super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
+        self._spec = spec
+        self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
+        # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
+        self._uid = reconcile.uid if self.targets_reconciled_object else ""
+        self._knew_object = False  # the last request was planned against an existing object
+
+    @property
+    def write_id(self) -> WriteId:
+        """An apply replaces the previous apply of the same field manager, whatever its body was."""
+        return self.resource, self.key, self._spec.manager
+
+    def _last_record(self) -> WriteRecord | None:
+        return self.reconcile.history.last(self.write_id)
+
+    async def _read(self) -> KubeObject | None:
+        return await self.reconcile.read(self.resource, self.key, by_patch=True)
+
+    # ------------------------------------------------------------------ planning
+
+    async def choose_base(self) -> KubeObject | None:
+        """Return the state to check ownership against, or None if the object is assumed not to exist.
+
+        A live read costs a request, so it is made only where a wrong assumption would not end in a 409.
+        """
+        spec = self._spec
+        cached = self.reconcile.observed.newest(self.resource, self.key)
+        if cached and not self._uid:
+            self._uid = cached.uid
+
+        must_not_create = spec.mode is OwnershipMode.RELEASE or self.targets_reconciled_object
+        if cached is None and must_not_create:
+            return await self._read()
+        if self._only_a_read_can_prove_noop(cached):
+            live = await self._read_if_permitted()
+            if live:
+                return live
+
+        if cached and self._may_release_marker(cached) and not managed_fields.entries(cached):
+            return await self._read()  # `prepare` must know who owns the marker
+        if not spec.depends_on_base:
+            return cached
+        if spec.preconditions:
+            return await self._read()  # the caller's uid and resourceVersion replace ours in the request
+        last = self._last_record()
+        if cached is None:
+            remembered = last.uncached if last else None
+            if remembered and await self._would_reject(remembered):
+                return await self._read()  # that is rejected locally, so no 409 would ever refresh the record
+            return remembered
+        if last is None and self.reconcile.observed.current(self.resource, self.key) is None:
+            return await self._read()  # an ownership error is raised locally, so no 409 would correct a stale base
+        if self._checks_need_managed_fields(cached) and not managed_fields.entries(cached):
+            return await self._read()  # the informer may have stripped them
+        if self._may_lack_evidence(cached) and await self._would_reject(cached):
+            return await self._read()
+        return cached
+
+    def _may_lack_evidence(self, cached: KubeObject) -> bool:
+        """Return whether an informer may have stripped what shows that an object is the operator's own."""
+        return not managed_fields.entries(cached) or self.reconcile.observed.may_be_decoded(self.resource, cached)
+
+    async def _would_reject(self, obj: KubeObject) -> bool:
+        try:
+            if self._spec.checks_ownership:
+                await self._require_appliable(obj)
+        except (ValueError, RetryError):
+            return True
+        return False
+
+    def _may_release_marker(self, obj: KubeObject) -> bool:
+        releases = self._spec.mode in {OwnershipMode.RELEASE, OwnershipMode.NAME_ONLY}
+        return releases and provenance.MARKER_ANNOTATION in obj.metadata.annotations
+
+    def _only_a_read_can_prove_noop(self, cached: KubeObject | None) -> bool:
+        """Return whether this repeats our last apply, while the informer keeps too little to show that it is a no-op.
+
+        Sending the apply again would cost the same as a read. But a mutating webhook may change the object on every
+        write, which would trigger another reconcile, and so on without end.
+        """
+        last = self._last_record()
+        if last is None or last.digest != self.digest or last.fingerprint is None:
+            return False
+        if cached and managed_fields.entries(cached) and not managed_fields.is_partial(cached):
+            return False
+        if last.uncached is None:
+            return True
+        # If no informer can see the object, a webhook's change triggers nothing.
+        informers = self.reconcile.writer.informers_of(self.resource)
+        return any(informer.selects(last.uncached) is not False for informer in informers)
+
+    async def _read_if_permitted(self) -> KubeObject | None:
+        """Read the object without a dry-run patch, whose response a mutating webhook would also change."""
+        try:
+            return await self.reconcile.read(self.resource, self.key)
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            return None
+
+    def _checks_need_managed_fields(self, obj: KubeObject) -> bool:
+        """Return False if no fields are taken and the only owner is a controller, since that then decides ownership."""
+        if self._spec.take_from:
+            return True
+        return [one.controller for one in obj.metadata.owner_references] != [True]
+
+    def plan(self, attempt: Attempt) -> None:
+        """Decide whether the request must carry the resourceVersion of the state that it was planned against."""
+        if not self._spec.depends_on_base:
+            attempt.has_precondition = False
+        elif attempt.base is None:
+            attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
+        elif self._spec.mode is OwnershipMode.UNOWNED and not self._spec.take_from:
+            attempt.has_precondition = False  # the uid identifies the object that was checked, and no owner is set
+        elif self.reconcile.finalizing:
+            attempt.has_precondition = True  # the owner is terminating, so a live read of it would drop its reference
+        else:
+            attempt.has_precondition = attempt.retries < _ATTEMPTS_WITH_PRECONDITION
+
+    # ------------------------------------------------------------------ stage 2: detect a no-op
+
+    async def detect_noop_early(self) -> KubeObject | None:
+        """Return the cached object if the apply would leave it unchanged."""
+        if self.reconcile.finalizing and self._wants_no_owner:
+            await forget_owner(self.reconcile, self.resource, self.key)  # even if the apply is skipped
+        return await self._skip()
+
+    async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
+        """Return the result if no write is needed. Raise if the object was recreated or the reconciled one is gone."""
+        if attempt.base:
+            if is_another_object(self._uid, attempt.base.uid):
+                raise replaced(f"{self.resource} {self.key}")
+            return await self._skip()
+        if self.targets_reconciled_object:
+            raise DeletedError(f"{self.resource} {self.key} not found", status=404, reason="NotFound")
+        if self._spec.mode is OwnershipMode.RELEASE:
+            return KubeObject.parse(canonical_json(self.body))  # there is no object, and so no field to give up
+        return None
+
+    async def _skip(self) -> KubeObject | None:
+        last = self._last_record()
+        current = self.skip_if("apply", partial(self._is_noop, last, await self.wanted_owners(self.body)))
+        if current is None:
+            return None
+        if last is None or last.version != current.resource_version:
+            self._remember_noop(last, current)
+        if not current.get("kind"):
+            await self.reconcile.writer.kind_of(self.resource)  # so that `with_type_meta` knows any applied kind
+        return current
+
+    def _is_noop(self, last: WriteRecord | None, owners: list[Reference], current: KubeObject) -> bool:
+        """Return whether the apply would change neither a value nor a field's manager. False if in doubt."""
+        spec = self._spec
+        same = self._if_same_apply(last, current)
+        if is_another_object(self._uid, current.uid):
+            return False
+        left_to_take = self._migration.digest(current)
+        if left_to_take and (same is None or left_to_take != same.not_taken):
+            return False  # take_fields_of has work to do that it has not tried yet
+
+        # There are three proofs, the cheapest first. 1: Nobody has written the object since our last apply.
+        if same and same.version == current.resource_version:
+            return True
+        if managed_fields.is_partial(current):
+            return False  # a metadata-only cache has no values to compare
+        if self._must_mark(current) or self._keeps_unwanted_owner(current):
+            return False
+        # 2: Our fields still have the values that the server returned for our last apply.
+        if same and server_side_apply.is_unchanged(current, spec.manager, same.fingerprint):
+            return True
+        # 3: We own exactly the fields in the body, and they have the body's values.
+        if self.owned:
+            owners = BlockOwnerDeletion(self.reconcile, self.resource, current).add_to(owners)
+        body = applied_body(self.reconcile, spec, current, owners)
+        return server_side_apply.matches_body(current, spec.manager, self.resource.api_version, body)
+
+    def _if_same_apply(self, last: WriteRecord | None, obj: KubeObject) -> WriteRecord | None:
+        """Return the record of our last apply if that sent the same body to the same object."""
+        if last and last.digest == self.digest and last.uid == obj.uid:
+            return last
+        return None
+
+    def _remember_noop(self, last: WriteRecord | None, current: KubeObject) -> None:
+        """Let the next reconcile skip the apply by comparing only the resourceVersion."""
+        history = self.reconcile.history
+        record = self._if_same_apply(last, current)
+        if record is None:
+            record = WriteRecord(self.digest, current.uid, name_only=self._spec.is_name_only)
+        history.confirm(self.write_id, record, current.resource_version)
+        if references_of(self.body):
+            history.add_owners(current)
+
+    # ------------------------------------------------------------------ stage 3: check ownership
+
+    async def check_ownership(self, attempt: Attempt) -> None:
+        """Raise if the object must be left alone."""
+        if attempt.before is not None and self._spec.checks_ownership:
+            await self._require_appliable(attempt.before)
+
+    async def _require_appliable(self, base: KubeObject) -> None:
+        await adoption.require_appliable(
+            self.reconcile,
+            self.resource,
+            base,
+            await self.wanted_owners(self.body),
+            is_permitted=self._is_permitted(base),
+            takes_fields=self._migration.has_fields_to_take(base),
+        )
+
+    def _is_permitted(self, base: KubeObject) -> bool:
+        """Return whether the apply may write an object even if nothing in it shows that it is the operator's own."""
+        if self._spec.adopt:
+            return True
+        if not self._spec.shared and not self._spec.is_name_only:
+            return self._has_applied_fields(base)
+        # Objects of stored format 2 have no marker, so an apply may join the contributions. See also `_may_force`.
+        contributors = provenance.contributors(self.reconcile, base)
+        if self._spec.mode is OwnershipMode.GIVEN_OWNERS:
+            return bool(managed_fields.owner_uids(base, contributors))  # the first owner would get the object deleted
+        return bool(contributors) or self._has_applied_fields(base)
+
+    def _has_applied_fields(self, obj: KubeObject) -> bool:
+        """Return whether our last apply set fields in an object. Other field managers may have taken them all since."""
+        last = self._last_record()
+        return last is not None and last.uid == obj.uid and not last.name_only
+
+    def _may_force(self, base: KubeObject | None) -> bool:
+        """Return whether the apply may take fields from other field managers."""
+        if self._spec.adopt or self._spec.mode in {OwnershipMode.FIELDS_ONLY, OwnershipMode.RELEASE}:
+            return True
+        if base is None:
+            return False
+        if not self._spec.shared:
+            return True  # `check_ownership` has accepted the object, or the body has no field
+        restores_fields = self._if_same_apply(self._last_record(), base) is not None
+        return restores_fields or provenance.is_own(self.reconcile, base)
+
+    async def check_lists(self, attempt: Attempt) -> None:
+        """Raise if an apply to the reconciled object would take an atomic list from another field manager."""
+        spec = self._spec
+        if spec.adopt or not self.targets_reconciled_object or not atomic_lists.may_be_in(self.body):
+            return
+        assert attempt.before
+        stored = await atomic_lists.with_managers(self.reconcile, self.resource, attempt.before)
+        appliers = {spec.manager, self.reconcile.writer.name}
+        atomic_lists.require_none_taken(self.resource, stored, self.body, appliers, spec.take_from)
+        attempt.depend_on(stored)
+
+    def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
+        """Count only the references that our field manager owns or takes over, since an apply leaves the others alone.
+
+        An apply that removes our last reference leaves the object to those other owners, even if they were just
+        deleted.
+        """
+        if attempt.before is None:
+            return False
+        ours = managed_fields.owner_uids(attempt.before, {self._spec.manager, *self._spec.take_from})
+        return bool(ours - {one["uid"] for one in wanted})
+
+    # ------------------------------------------------------------------ stage 4: send
+
+    async def prepare(self, attempt: Attempt) -> None:
+        """Preserve the marker before a release, or take over the fields of `take_fields_of`."""
+        if attempt.before is None:
+            return
+        base = attempt.before
+        if self._may_release_marker(base):
+            base = await provenance.preserve_marker(self.reconcile, self.resource, base, self._spec.manager)
+        attempt.base = await self._migration.take(base)  # the apply must match the resulting resourceVersion
+
+    async def request(self, attempt: Attempt) -> Request:
+        """Return the server-side apply."""
+        self._knew_object = attempt.before is not None
+        return await apply_request(self.reconcile, self._spec, attempt, force=self._may_force(attempt.before))
+
+    async def send(self, request: Request) -> KubeObject:
+        """Send the apply, and then make the changes that an apply cannot make itself."""
+        response = await self.reconcile.write(self.resource, self.key, request)
+        response = await self._migration.finish_round(response)
+        if self._must_mark(response) and not self._has_joined_new_object(response):
+            response = await provenance.mark(self.reconcile, self.resource, response)
+        if self._keeps_unwanted_owner(response):
+            response = await adoption.disown(self.reconcile, self.resource, response)
+        return response
+
+    def _must_mark(self, obj: KubeObject) -> bool:
+        """Return whether contributions have made an object, and nothing would show that after a person's edit."""
+        if not self._spec.shared or self._spec.adopt or self._spec.mode is OwnershipMode.RELEASE:
+            return False
+        return provenance.lacks_marker(self.reconcile, obj)
+
+    def _has_joined_new_object(self, response: KubeObject) -> bool:
+        """Return whether another reconcile has probably just created the object, and is about to mark it."""
+        return not self._knew_object and len(provenance.contributors(self.reconcile, response)) > 1
+
+    @property
+    def _wants_no_owner(self) -> bool:
+        """Whether the object must outlive the reconciled object. A shared apply says nothing about that."""
+        return not self.owned and not self._spec.shared and not references_of(self.body)
+
+    def _keeps_unwanted_owner(self, obj: KubeObject) -> bool:
+        """Return whether an object would be deleted with the reconciled object, although the caller wants no owner."""
+        return self._wants_no_owner and adoption.is_dependent(self.reconcile, obj)
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> KubeObject | None:
+        """Return the live object after a conflict or after repairing its `managedFields`. Raise any other error."""
+        if not attempt.reached_send:
+            raise error
+        was_create_only = attempt.before is None and attempt.has_precondition
+        if error.status == 422 and error.causes and not was_create_only:
+            raise await explain_rejection(self.reconcile, self._spec, error) from None
+        repaired = await repair_removed_version(self.reconcile, self.resource, self.key, error)
+        if repaired:
+            return repaired
+
+        if error.status != 409 or error.retry_after:
+            raise error
+        # The server checks fields first, so it may report such a conflict for a failed create-only precondition too.
+        reasons = {cause.get("reason") for cause in error.causes}
+        is_field_conflict = "FieldManagerConflict" in reasons and not was_create_only
+        if "resourceVersion" in self._spec.preconditions and not is_field_conflict:
+            raise error  # the caller's own precondition has failed, and it would fail again
+        live = await self._read()
+        if live and is_field_conflict and self._spec.shared and not self._may_force(attempt.before):
+            if not self._may_force(live):
+                raise adoption.field_conflict(self.reconcile, self.resource, live, error.message) from None
+            return live
+        if _version_of(live) == _version_of(attempt.before):
+            raise error  # the base was not stale, so the conflict has another cause, such as a ResourceQuota update
+        return live
+
+    async def undo(self) -> None:
+        """Give back the fields that were taken over for this apply."""
+        await self._migration.give_back()
+
+    # ------------------------------------------------------------------ stage 5: record
+
+    def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:  # noqa: ARG002 - of the interface
+        """Return what `_is_noop` and `choose_base` need in the next reconcile."""
+        is_cached = any(informer.selects(response) for informer in self.reconcile.writer.informers_of(self.resource))
+        migration_has_ended = not self._migration.has_another_round(response)
+        return WriteRecord(
+            self.digest,
+            response.uid,
+            response.resource_version,
+            fingerprint=server_side_apply.fingerprint(response, self._spec.manager),
+            uncached=None if is_cached else KubeObject.parse(canonical_json({"metadata": response["metadata"]})),
+            not_taken=self._migration.digest(response) if migration_has_ended else 0,
+            name_only=self._spec.is_name_only,
+        )
+
+    async def find_fights(self, attempt: Attempt, response: KubeObject, earlier: WriteRecord) -> list[WriteFight]:
+        """Describe a deletion, a reverted field, or fields of `take_fields_of` that have come back."""
+        if earlier.uid != response.uid:
+            return [WriteFight.deleted_again(self.resource, self.key)]
+        before = attempt.before
+        if before is None:
+            return []
+        # Include the owner references, because another program may keep removing them.
+        owners = await self.wanted_owners(self.body)
+        body = {**self.body, "metadata": {**self.body["metadata"], "ownerReferences": owners}}
+        applied_by = self._spec.manager if self._spec.manager == self.reconcile.writer.name else ""
+        fights = WriteFight.field_reverted(self.resource, body, before, response, applied_by)
+        if self._migration.has_fields_to_take(before):
+            managers = sorted(self._spec.take_from.intersection(managed_fields.managers_of(before, ())))
+            fights.append(
+                WriteFight.taken_again(self.resource, before, managers, self._migration.paths_to_take(before))
+            )
+        return fights
+
+    def needs_another_request(self, response: KubeObject) -> bool:
+        """Return whether fields in another API version are still to be taken over, which needs one more apply."""
+        return self._migration.has_another_round(response)
+
+
+def _version_of(obj: KubeObject | None) -> str | None:
+    return obj.resource_version if obj else None

@@ -1,0 +1,86 @@
+"""Build the body and the request of a server-side apply, for one state of its object.
+
+That state is called `base`. It is None if the object is assumed not to exist.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from informer._core.objects import KubeObject
+from informer.controller._writes.ownership.owner_references import Reference, controller_of, references_of
+from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, creator_name, owns_marker, sets_no_field
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.send.request import Request
+from informer.controller._writes.verb import Attempt, Base
+from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMode
+
+_CREATE_ONLY = "1"
+"""A resourceVersion that no object has. The server ignores it when creating, and otherwise responds 409."""
+
+
+def applied_body(
+    reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None, owners: list[Reference]
+) -> dict[str, Any]:
+    """Return all fields that an apply sets, with `owners` in place of the owner references in the caller's body."""
+    metadata = dict(spec.body["metadata"])
+    if owners:
+        metadata["ownerReferences"] = owners
+    elif metadata.get("ownerReferences"):
+        del metadata["ownerReferences"]
+    body = {**spec.body, "metadata": metadata}
+    would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
+    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
+        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
+    return body
+
+
+async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, *, force: bool) -> Request:
+    """Return the request for an attempt: the applied body with its type and its preconditions."""
+    base = attempt.base
+    body = applied_body(reconcile, spec, base, attempt.owners)
+    metadata = body["metadata"]
+    if base:
+        metadata["uid"] = base.uid
+    if attempt.has_precondition:
+        metadata["resourceVersion"] = base.resource_version if base else _CREATE_ONLY
+    metadata |= spec.preconditions
+    type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
+    # Under the usual field manager, the next apply of the same name-only body would remove the marker.
+    manager = creator_name(reconcile) if spec.mode is OwnershipMode.NAME_ONLY and base is None else spec.manager
+    return Request.apply(type_meta | body, manager, force=force)
+
+
+def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
+    """Return whether only the marker annotation would show that the object is ours after a person edits its content.
+
+    If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply
+    would then reject the operator's own object. A body with only a name leaves no entry to begin with.
+    """
+    if spec.adopt:
+        return False
+    if spec.mode is OwnershipMode.CONTRIBUTION:
+        # It cannot know whether it creates the object, so `Apply.send` adds the marker afterwards.
+        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
+    if spec.mode is OwnershipMode.NAME_ONLY:
+        return base is None
+    if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
+        return False  # the controller reference identifies the object, or it does not matter whose it is
+    if reconcile.is_reconciled(spec.resource, spec.key):
+        return False
+    if spec.manager == creator_name(reconcile):
+        return False  # get_or_create restores nothing after an edit
+    metadata = spec.body["metadata"]
+    has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))
+    if spec.manager == reconcile.writer.name:
+        if has_labels_or_annotations:
+            return False  # these survive an edit of the content just as the marker would
+        controller = controller_of(references_of(spec.body))
+        return controller is None or controller["uid"] != reconcile.uid
+
+    # A shared apply marks every object that it creates, because a release removes its labels and annotations too.
+    if base is None:
+        return True
+    if has_labels_or_annotations:
+        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)  # keep it, but do not become a co-owner
+    return base.metadata.annotations.get(MARKER_ANNOTATION) == reconcile.writer.name

@@ -1,0 +1,37 @@
+"""JSON merge patch (RFC 7396) and JSON patch (RFC 6902) on decoded objects."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Mapping
+from typing import Any, TypeAlias
+
+from informer._codec.json_patch import PatchError, json_patch
+from informer.testing._apiserver.api_errors import StatusError
+
+Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
+"""A dict is a merge patch, a list a JSON patch."""
+
+
+def patched(target: Any, patch: Patch) -> Any:
+    """Return the result of a merge patch or a JSON patch. A JSON patch that cannot be applied raises a 422 error."""
+    if not isinstance(patch, list):
+        return merge_patch(target, patch)
+    try:
+        return json_patch(target, patch)
+    except PatchError:
+        message = "the server rejected our request due to an error in our request"
+        raise StatusError(422, "Invalid", message, details={}) from None
+
+
+def merge_patch(target: Any, patch: Any) -> Any:
+    """Return the result of a merge patch, in which null removes a field and a list replaces the whole list."""
+    if not isinstance(patch, Mapping):
+        return copy.deepcopy(patch)
+    result = dict(target) if isinstance(target, dict) else {}
+    for name, value in patch.items():
+        if value is None:
+            result.pop(name, None)
+        else:
+            result[name] = merge_patch(result.get(name), value)
+    return result
