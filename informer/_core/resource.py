@@ -86,7 +86,7 @@ def require_namespace(value: object) -> None:
     """
     several = (
         "for several namespaces, pass namespace=['a', 'b'] to factory.informer(), or create one informer for each"
-        " (docs/howto/namespaces.md)"
+        " (docs/informer.md)"
     )
     if value is not None and not isinstance(value, str):
         raise TypeError(

@@ -693,7 +693,7 @@ class Manager:
     def _awaited_informers(self) -> Sequence[SharedInformer[Any]]:
         """Return the factory's informers, and any other informer of this cluster that triggers a controller."""
         informers = [*self._informers()]
-        known = {id(informer._origin) for informer in informers}  # noqa: SLF001 - not for users
+        known = {id(informer._origin) for informer in informers}
         for controller in self._controllers.values():
             for informer in controller._listens_to:
                 origin = informer._origin

@@ -111,6 +111,6 @@ def test_blocking_guide_lists_the_differences_from_asyncio():
     """When a member or parameter exists in only the asyncio or only the blocking API, the blocking guide should list it
     under "Differences from asyncio".
     """
-    section = page("blocking").partition("## Differences from asyncio")[2].partition("\n## ")[0]
+    section = page("scripts").partition("## Differences from asyncio")[2].partition("\n## ")[0]
     names = [*ASYNCIO_ONLY, *(f"{name}=" for names in ONE_SIDED.values() for name in names)]
     assert [name for name in names if f"`{name}" not in section] == []

@@ -155,7 +155,7 @@ def test_invalid_namespace_name_is_rejected(namespace: str) -> None:
     with pytest.raises(ValueError, match=re.escape(f"{namespace!r} is not a valid namespace name")) as error:
         Resource("", "v1", "pods").path(namespace)
     assert "one informer for each" in str(error.value)
-    assert "docs/howto/namespaces.md" in str(error.value)
+    assert "docs/informer.md" in str(error.value)
 
 
 @pytest.mark.parametrize("namespace", [["a", "b"], [], ("a",), {"a"}, 1, 0, False, b"a"], ids=repr)

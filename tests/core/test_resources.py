@@ -77,7 +77,7 @@ def test_reference_page_lists_every_constant() -> None:
     """When `informer.resources` defines a constant, the reference documentation should list it with the right
     apiVersion, kind and scope.
     """
-    (rows,) = tables(page("reference/resources")).values()
+    (rows,) = tables(page("reference")).values()
     assert [row[:4] for row in rows] == [
         [f"`{name}`", f"`{resource.api_version}`", resource.kind, "namespace" if resource.namespaced else "cluster"]
         for name, resource in CONSTANTS.items()

@@ -1,4 +1,4 @@
-"""What `register` of docs/howto/create.md must bring about, on the fake server and on a real one."""
+"""What `register` of docs/writes.md must bring about, on the fake server and on a real one."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def apply_a_file(scene, register):
         config_map("$name-route", namespace=scene.other_namespace),
     ]
     file = scene.names["TEMPLATE"] = scene.directory / "site.yaml"
-    file.write_text("---\n".join([blocks("howto/create", "yaml")[0], TYPED_LIST, yaml.safe_dump_all(more)]))
+    file.write_text("---\n".join([blocks("writes", "yaml")[0], TYPED_LIST, yaml.safe_dump_all(more)]))
     await scene.create(CONFIG_MAPS, "taken", data={"by": "user"})
     names = {"shop", "blog", "wiki"}
     uids = [(await scene.create(scene.websites, name, spec={}))["metadata"]["uid"] for name in names]

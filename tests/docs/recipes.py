@@ -182,11 +182,11 @@ async def write_to_another_namespace(scene, register):
 
 
 RECIPES = {
-    "howto/operators: ask_the_server": read_a_secret,
-    "howto/create: register": apply_a_file,
-    "howto/operators: store_domains": call_a_driver,
-    "howto/operators: check_domains": check_each_object,
-    "howto/operators: poll_websites": poll_periodically,
-    "howto/operators: watch_themes": react_to_another_kind,
-    "howto/ownership: register": write_to_another_namespace,
+    "controller: ask_the_server": read_a_secret,
+    "writes: register": apply_a_file,
+    "controller: store_domains": call_a_driver,
+    "controller: check_domains": check_each_object,
+    "controller: poll_websites": poll_periodically,
+    "controller: watch_themes": react_to_another_kind,
+    "writes: add_route_controller": write_to_another_namespace,
 }

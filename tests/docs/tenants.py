@@ -1,4 +1,4 @@
-"""Combines `follow`, the placeholder and `list_domains`, as docs/howto/namespaces.md prescribes."""
+"""Combines `follow`, the placeholder and `list_domains`, as docs/informer.md prescribes."""
 
 import asyncio
 import re
@@ -7,12 +7,12 @@ from informer import checks
 from informer.resources import NAMESPACES
 from tests.docs.pages import blocks, defined, program, prose
 
-PAGE = "howto/namespaces"
+PAGE = "informer"
 
 
 def adapted_list_domains():
     """Return the source of `list_domains` with the two changes that the page names."""
-    (text,) = [text for text in blocks("howto/operators") if defined(text) == "list_domains"]
+    (text,) = [text for text in blocks("controller") if defined(text) == "list_domains"]
     (call,) = re.findall(r"`(domains, requeue = .*?)`", prose(PAGE))
     for pattern, replacement in ((r"(?s)# A quarantined.*?\] = domain", call), (r"Requeue.after\(600\)", "requeue")):
         text, count = re.subn(pattern, replacement, text)

@@ -1,4 +1,4 @@
-"""The programs of docs/blocking.md. Its WSGI application also runs in tests/real."""
+"""The programs of docs/scripts.md. Its WSGI application also runs in tests/real."""
 
 import signal
 from unittest.mock import Mock
@@ -78,17 +78,17 @@ def test_change_loop_prints_pods_until_ctrl_c(server):
 
 @pytest.mark.long
 def test_first_program_prints_the_node_of_each_pod(server):
-    """When `print_nodes` from docs/blocking.md runs, it should print the name and the node of each pod."""
+    """When `print_nodes` from docs/scripts.md runs, it should print the name and the node of each pod."""
     pytest.importorskip("kubernetes")
     with running(source("blocking", "print_nodes", "print_nodes()")) as process:
         assert process.stdout.read() == "web-1 one\n"
 
 
 def test_backends_track_the_addresses_of_pods(server, client):
-    """When pods are created, updated and deleted, `Backends` from docs/blocking.md should keep its list of pod IPs up
+    """When pods are created, updated and deleted, `Backends` from docs/scripts.md should keep its list of pod IPs up
     to date. After `close`, its readiness check should return 503.
     """
-    backends = program("blocking", "Backends")["Backends"](client)
+    backends = program("scripts", "Backends")["Backends"](client)
     eventually(lambda: backends.addresses() == ["10.0.0.1"])
     assert backends.ready()[0] == 200
     server.create(PODS, pod("web-2", ""))
@@ -101,7 +101,7 @@ def test_backends_track_the_addresses_of_pods(server, client):
 
 @pytest.mark.long
 def test_watch_loop_reports_a_missed_deletion(server):
-    """When the example watch loop in docs/blocking.md misses a pod's DELETED event and its resourceVersion then
+    """When the example watch loop in docs/scripts.md misses a pod's DELETED event and its resourceVersion then
     expires, it should still print that the pod was deleted.
     """
     with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
@@ -116,11 +116,11 @@ def test_watch_loop_reports_a_missed_deletion(server):
 
 @pytest.mark.long
 def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
-    """When the examples in docs/blocking.md patch and then delete a ConfigMap, they should wait until the informer's
+    """When the examples in docs/scripts.md patch and then delete a ConfigMap, they should wait until the informer's
     cache shows each change, even if watch events arrive late.
     """
     official = pytest.importorskip("kubernetes")
-    names = program("blocking", "end_election")
+    names = program("scripts", "end_election")
     with FakeApiServer([CONFIG_MAPS]) as server:
         server.create(CONFIG_MAPS, {"metadata": {"name": "election", "namespace": "shop"}, "data": {"leader": "a"}})
         server.faults.add(match("watch"), faults.Drip(bytes_per_second=4000, chunk=100), times=None)
@@ -143,35 +143,35 @@ def test_end_election_spares_a_newer_config_map(server, tmp_path):
     outdated = Mock(lister={"shop/election": Mock(uid="an-earlier-uid")})
     client = official.config.new_client_from_config(str(tmp_path / "kubeconfig"))
     with client, pytest.raises(official.client.ApiException, match="409"):
-        program("blocking", "end_election")["end_election"](official.client.CoreV1Api(client), outdated)
+        program("scripts", "end_election")["end_election"](official.client.CoreV1Api(client), outdated)
     assert len(server.objects(CONFIG_MAPS)) == 1
 
 
 def test_successful_drain_keeps_its_cordon(server, client):
-    """When the drain in `drain_or_undo` from docs/blocking.md succeeds, the node should stay cordoned."""
+    """When the drain in `drain_or_undo` from docs/scripts.md succeeds, the node should stay cordoned."""
     server.create(NODES, {"metadata": {"name": "two"}, "spec": {}})
-    program("blocking", "drain_or_undo")["drain_or_undo"](client, ["two"])
+    program("scripts", "drain_or_undo")["drain_or_undo"](client, ["two"])
     assert server.get(NODES, "two")["spec"] == {"unschedulable": True}
 
 
 def test_failed_drain_undoes_only_its_own_cordon(server, client):
-    """When the drain in `drain_or_undo` from docs/blocking.md fails, the function should uncordon the node that it
+    """When the drain in `drain_or_undo` from docs/scripts.md fails, the function should uncordon the node that it
     cordoned, but not a node that was already cordoned.
     """
     server.create(NODES, {"metadata": {"name": "one"}, "spec": {}})
     server.create(NODES, {"metadata": {"name": "two"}, "spec": {"unschedulable": True}})
     with pytest.raises(DrainError, match="web-1"):
-        program("blocking", "drain_or_undo")["drain_or_undo"](client, ["one", "two"])
+        program("scripts", "drain_or_undo")["drain_or_undo"](client, ["one", "two"])
     assert [bool(node["spec"].get("unschedulable")) for node in server.objects(NODES)] == [False, True]
 
 
 def test_wsgi_application_responds_from_the_cache(server, client, monkeypatch):
-    """When gunicorn's `post_worker_init` hook has started the informer, the WSGI application in docs/blocking.md should
+    """When gunicorn's `post_worker_init` hook has started the informer, the WSGI application in docs/scripts.md should
     respond from the cache without another LIST.
     """
     server.create(NAMESPACES, {"metadata": {"name": "shop"}})
     monkeypatch.setattr(blocking, "connect", lambda: client)
-    names = program("blocking", "application")
+    names = program("scripts", "application")
     names["post_worker_init"](None)
     assert names["application"]({}, lambda *_: None) == [b"shop\n"]
     assert len(server._list_requests(NAMESPACES)) == 1

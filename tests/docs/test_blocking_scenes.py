@@ -1,4 +1,4 @@
-"""The programs of docs/blocking.md that write, in the shared scenes."""
+"""The programs of docs/scripts.md that write, in the shared scenes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.eviction.drains.simulation import Simulation
 class TestDrainOrUndo(Example):
     """An unmanaged pod fails the drain. An administrator has cordoned n2."""
 
-    program = "blocking: drain_or_undo"
+    program = "scripts: drain_or_undo"
     server_class = Simulation
     blocking = True
     omissions = (Change(NODES, "n0", {"spec": None}),)
@@ -65,7 +65,7 @@ class TestDrainOrUndo(Example):
 
 @needs_official
 class TestElection(Example):
-    program = "blocking: end_election"
+    program = "scripts: end_election"
     resources = (CONFIG_MAPS,)
     blocking = True
     omissions = (Change(CONFIG_MAPS, "shop/election", {"data": None}),)

@@ -17,11 +17,11 @@ from tests.docs.pages import program
 
 
 async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> None:
-    """When a pod fails or the desired pod count is lowered, the example controller in docs/howto/create.md should
+    """When a pod fails or the desired pod count is lowered, the example controller in docs/writes.md should
     converge on the desired count. A lost response to a pod creation should not cause a duplicate pod, and a negative
     count should delete nothing.
     """
-    add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
+    add_worker_controller = program("writes", "add_worker_controller")["add_worker_controller"]
     async with FakeApiServer([WEBSITES, PODS, EVENTS]) as server:
 
         def names() -> set[str]:
@@ -50,7 +50,7 @@ async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> Non
 
 async def test_resource_for_and_delete_raise_404_if_the_crd_was_deleted() -> None:
     """When a CRD has been deleted, `context.resource_for` and `context.delete` should both raise a 404 for its kind,
-    which docs/howto/create.md tells readers to catch.
+    which docs/writes.md tells readers to catch.
     """
     async with FakeApiServer([WEBSITES, EVENTS, CUSTOM_RESOURCE_DEFINITIONS], install_crds=True) as server:
         server.create(WEBSITES, website())

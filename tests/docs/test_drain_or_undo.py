@@ -1,4 +1,4 @@
-"""What `drain_or_undo` from docs/blocking.md reports if it cannot undo a cordon."""
+"""What `drain_or_undo` from docs/scripts.md reports if it cannot undo a cordon."""
 
 import pytest
 
@@ -13,7 +13,7 @@ def test_failed_uncordon_does_not_hide_why_the_drain_failed(tmp_path, monkeypatc
     """When the connection of an uncordon is reset, it should log that, uncordon the other node, and raise the drain's
     error.
     """
-    names = program("blocking", "drain_or_undo")
+    names = program("scripts", "drain_or_undo")
     drain = names["drain"]
 
     def drain_and_then_reset(*arguments, **options):

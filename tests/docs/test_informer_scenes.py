@@ -60,7 +60,7 @@ class TestIndexes(Example):
 class TestFollowNamespaces(Example):
     """`team-a` is watched from the start, `team-b` must be added, and `gone` must be removed."""
 
-    program = "howto/namespaces: follow"
+    program = "informer: follow"
     resources = (NAMESPACES, PODS)
     seconds = 100
     checks = ((NAMESPACES, duration("metadata.annotations.ttl")),)

@@ -22,7 +22,7 @@ from informer.testing import FakeApiServer
 from tests.docs.pages import program
 from tests.support import PODS
 
-PAGE = "howto/migrate"
+PAGE = "migrate"
 NAMESPACES = Resource(
     "", "v1", "namespaces", kind="Namespace", namespaced=False
 )  # kopf looks for them before anything else

@@ -1,4 +1,4 @@
-"""The section "Operators" of docs/howto/namespaces.md, and the advice to give each cluster its own throttle."""
+"""The section "Operators" of docs/informer.md, and the advice to give each cluster its own throttle."""
 
 import asyncio
 import sys
@@ -24,7 +24,7 @@ from tests.kubeconfigs import V1, write
 def load_main(monkeypatch):
     """Return the names of the page's program, which then leaves the process's ports, signals and metrics alone."""
     monkeypatch.setitem(sys.modules, "machines", example("machines"))
-    loaded = program("howto/namespaces", "main")
+    loaded = program("informer", "run")
     loaded |= {"Manager": embedded_manager, "REGISTRY": CollectorRegistry()}
     return loaded
 
@@ -70,7 +70,7 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
     east.faults.add(match(), faults.NoAnswer(), times=None)
 
     loaded = load_main(monkeypatch)
-    async with running(loaded["main"](["lost", "east", "west"], tmp_path, switch_off)):
+    async with running(loaded["run"](["lost", "east", "west"], tmp_path, switch_off)):
         await asyncio.sleep(4)
         assert (switched_off, west.on("n0")) == ({"west/n0"}, [])
         await asyncio.sleep(300)
@@ -97,7 +97,7 @@ async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch)
     async with (
         management.api_client() as api,
         LeaderElector(api, "machines", identity="other").lead(),
-        running(loaded["main"](["east"], tmp_path, AsyncMock())),
+        running(loaded["run"](["east"], tmp_path, AsyncMock())),
     ):
         await asyncio.sleep(60)
         assert (manager.leads, manager._readiness()[0]) == (False, 200)
@@ -107,7 +107,7 @@ async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch)
 async def test_kubeconfig_warning_names_the_workload_cluster(management, east, tmp_path, monkeypatch, caplog):
     """When `connect` warns about a workload cluster's kubeconfig in `main`, it should name that cluster's server."""
     write(tmp_path / "east", east.url, me={"token": "a-token", "exec": {"apiVersion": V1, "command": "login"}})
-    async with running(load_main(monkeypatch)["main"](["east"], tmp_path, AsyncMock())):
+    async with running(load_main(monkeypatch)["run"](["east"], tmp_path, AsyncMock())):
         await asyncio.sleep(5)
     (record,) = caplog.records
     assert "exec is not run" in record.getMessage()

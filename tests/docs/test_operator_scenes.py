@@ -96,7 +96,7 @@ class TestCompleteOperator(Websites):
 
 
 class TestShards(Websites):
-    program = "howto/namespaces: share"
+    program = "informer: share"
 
     async def run(self):
         self.names["Shard"] = SimpleNamespace(from_hostname=lambda _count: Shard(0, 1))
@@ -165,14 +165,14 @@ class TestReleaseDomain(Websites):
 
 
 class TestRoutes(Finalizing):
-    program = "howto/ownership: register"
+    program = "writes: add_route_controller"
 
     def published(self):
         return [route["data"]["domain"] for route in self.server.objects(CONFIG_MAPS)]
 
 
 class TestSharedIndex(Finalizing):
-    program = "howto/ownership: remove_entry"
+    program = "writes: remove_entry"
     edits = (NEW_DOMAIN, Change(CONFIG_MAPS, "shop/index", {"data": {"manual": "manual.test"}}))
 
     def register(self, manager):
@@ -190,7 +190,7 @@ class TestSharedIndex(Finalizing):
 class TestAutoscaledDeployment(Websites):
     """An autoscaler is in charge of the Deployment of `a`."""
 
-    program = "howto/ownership: deploy"
+    program = "writes: deploy"
     resources = (WEBSITES, DEPLOYMENTS)
     checks = ((DEPLOYMENTS, VALID_TTL),)
     typos = (Change(DEPLOYMENTS, "shop/a", INVALID_TTL),)
@@ -225,7 +225,7 @@ class TestAutoscaledDeployment(Websites):
 class TestWorkers(Websites):
     """`a` has a running and a failed worker and needs two. `b` has three and needs two."""
 
-    program = "howto/create: add_worker_controller"
+    program = "writes: add_worker_controller"
     resources = (WEBSITES, PODS)
     checks = (*Websites.checks, (PODS, VALID_TTL))
     typos = (TYPO, Change(PODS, "shop/a-1", INVALID_TTL))
@@ -257,13 +257,13 @@ class TestWorkers(Websites):
 
 
 class TestManifests(Websites):
-    program = "howto/create: register"
+    program = "writes: register"
     resources = (WEBSITES, CONFIG_MAPS, CLUSTER_ROLES)
     edits = (Change(CONFIG_MAPS, "shop/a-settings", {"data": {"font": "serif"}}),)
 
     def arrange(self):
         super().arrange()
-        (self.directory / "site.yaml").write_text(blocks("howto/create", "yaml")[0])
+        (self.directory / "site.yaml").write_text(blocks("writes", "yaml")[0])
 
     def check_safe(self):
         if self.changed in self.edits:
@@ -275,7 +275,7 @@ class TestManifests(Websites):
 
 
 class TestThemes(Websites):
-    program = "howto/operators: watch_themes"
+    program = "controller: watch_themes"
     checks = (*Websites.checks, (CONFIG_MAPS, VALID_TTL))
     typos = (TYPO, Change(CONFIG_MAPS, "shop/a", INVALID_TTL))
     omissions = (NO_SPEC, Change(CONFIG_MAPS, "shop/a", {"data": None}))
@@ -301,7 +301,7 @@ class TestThemes(Websites):
 
 
 class TestSecrets(Websites):
-    program = "howto/operators: ask_the_server"
+    program = "controller: ask_the_server"
     resources = (WEBSITES, SECRETS)
     omissions = (NO_SPEC, Change(SECRETS, "shop/a", {"data": None}))
     edits = (Change(WEBSITES, "shop/a", {"spec": {"secret": "b"}}),)
@@ -323,7 +323,7 @@ class TestSecrets(Websites):
 
 
 class TestPeriodicCheck(Websites):
-    program = "howto/operators: check_domains"
+    program = "controller: check_domains"
 
     def register(self, manager):
         self.names["resolves"] = lambda domain: asyncio.sleep(0, domain != "new.test")
@@ -335,11 +335,11 @@ class TestPeriodicCheck(Websites):
 
 async def test_malformed_domain_does_not_resolve():
     """When a domain cannot even be encoded for a DNS query, it should count as one that does not resolve."""
-    assert await load("howto/operators: check_domains")["resolves"]("a..test") is False
+    assert await load("controller: check_domains")["resolves"]("a..test") is False
 
 
 class TestPolling(Websites):
-    program = "howto/operators: poll_websites"
+    program = "controller: poll_websites"
 
     def arrange(self):
         super().arrange()
@@ -357,7 +357,7 @@ class TestPolling(Websites):
 
 
 class TestExpiry(Websites):
-    program = "howto/operators: expire_previews"
+    program = "controller: expire_previews"
     omissions = (NO_SPEC, Change(WEBSITES, "shop/a", {"spec": {"lifetime": None}}))
     edits = (Change(WEBSITES, "shop/a", {"spec": {"lifetime": 3600}}),)
 
@@ -381,7 +381,7 @@ class TestExpiry(Websites):
 
 
 class TestBackgroundLoops(Websites):
-    program = "howto/operators: follow_each"
+    program = "controller: follow_each"
 
     def arrange(self):
         super().arrange()
@@ -408,7 +408,7 @@ class TestBackgroundLoops(Websites):
 
 
 class TestListOfDomains(Websites):
-    program = "howto/operators: list_domains"
+    program = "controller: list_domains"
     was_published = False
 
     def arrange(self):
@@ -439,7 +439,7 @@ class TestListOfDomains(Websites):
 
 
 class TestDomainsOfTenants(TestListOfDomains):
-    program = "howto/namespaces: next_domains"
+    program = "informer: next_domains"
     resources = (WEBSITES, CONFIG_MAPS, NAMESPACES)
 
     def arrange(self):
@@ -453,7 +453,7 @@ class TestDomainsOfTenants(TestListOfDomains):
 
 
 class TestDatabase(Websites):
-    program = "howto/operators: store_domains"
+    program = "controller: store_domains"
 
     def check_site(self, name):
         assert self.site(name)["status"]["domain"] == self.domain(name)

@@ -8,7 +8,7 @@ from tests.controller.operating import CONFIG_MAPS, EVENTS, SECRETS, WEBSITES
 from tests.docs import recipes
 from tests.real.clusters import CRDS, NAMESPACES, cluster_of
 
-LONG = {"howto/create: register": pytest.mark.long}
+LONG = {"writes: register": pytest.mark.long}
 
 
 @pytest.mark.parametrize("recipe", [pytest.param(name, marks=LONG.get(name, ())) for name in recipes.RECIPES])

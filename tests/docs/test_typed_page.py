@@ -17,9 +17,9 @@ from tests.models.reading import problems, read
 
 def test_null_and_absent_lists_are_read_as_documented() -> None:
     """When a null or absent list field is decoded into an attrs class, the result should match the table in
-    docs/howto/typed.md. For example, null becomes `[]` for a `list[str]` attribute.
+    docs/models.md. For example, null becomes `[]` for a `list[str]` attribute.
     """
-    rows = [line for line in page("howto/typed").splitlines() if line.startswith("| `zones:")]
+    rows = [line for line in page("models").splitlines() if line.startswith("| `zones:")]
     assert len(rows) == 3
     for row in rows:
         declaration, *results = (cell.strip("`").replace("\\|", "|") for cell in row.strip("| ").split(" | "))

@@ -1,4 +1,4 @@
-"""The programs of docs/waiting.md that write or act on a list, in the shared scenes."""
+"""The programs of docs/scripts.md that write or act on a list, in the shared scenes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.docs.test_waiting_page import READY, pod
 
 
 class TestWaitForPods(Example):
-    program = "waiting: wait_for_pods"
+    program = "scripts: wait_for_pods"
     resources = (PODS,)
     checks = ((PODS, checks.duration("metadata.annotations.ttl")),)
     typos = (Change(PODS, "shop/slow", {"metadata": {"annotations": {"ttl": "1"}}}),)
@@ -39,7 +39,7 @@ class TestWaitForPods(Example):
 
 
 class TestRolloutOperator(Operator):
-    program = "waiting: add_website_controller"
+    program = "scripts: add_website_controller"
     resources = (WEBSITES, DEPLOYMENTS)
     checks = ((WEBSITES, checks.of_type("spec.image", "string")),)
     typos = (Change(WEBSITES, "shop/a", {"spec": {"image": 1}}),)

@@ -25,11 +25,11 @@ STUCK = {
 
 @pytest.mark.long
 def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
-    """When the synchronous `wait_for_migration` example in docs/waiting.md waits for a Job that has completed, it
+    """When the synchronous `wait_for_migration` example in docs/scripts.md waits for a Job that has completed, it
     should print the completion time. If the Job has failed, the example should raise WaitError.
     """
     client = pytest.importorskip("kubernetes.client")
-    wait_for_migration = program("waiting", "wait_for_migration")["wait_for_migration"]
+    wait_for_migration = program("scripts", "wait_for_migration")["wait_for_migration"]
     with FakeApiServer([JOBS]) as server, client.ApiClient(client.Configuration(host=server.url)) as api:
         server.create(JOBS, job(status={**COMPLETE, "completionTime": "2026-01-01T00:00:00Z"}))
         wait_for_migration(client.BatchV1Api(api))
@@ -40,10 +40,10 @@ def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
 
 
 async def test_paused_stuck_and_finished_rollouts_are_distinguished() -> None:
-    """When a rollout is paused, stuck or complete, `check_rollout` from docs/waiting.md should report which of these it
+    """When a rollout is paused, stuck or complete, `check_rollout` from docs/scripts.md should report which of these it
     is.
     """
-    check_rollout = program("waiting", "check_rollout")["check_rollout"]
+    check_rollout = program("scripts", "check_rollout")["check_rollout"]
     async with FakeApiServer([DEPLOYMENTS]) as server, server.api_client() as api:
         server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"paused": True}})
         assert "after 60 s: it is paused" in await check_rollout(api)
@@ -54,7 +54,7 @@ async def test_paused_stuck_and_finished_rollouts_are_distinguished() -> None:
 
 async def test_quoted_timeout_message_is_the_real_one() -> None:
     """When `wait_for` times out on a pod in ImagePullBackOff, the error message should equal the one quoted in
-    docs/waiting.md.
+    docs/scripts.md.
     """
     waiting = {"reason": "ImagePullBackOff", "message": 'Back-off pulling image "web:9"'}
     status = {
@@ -66,7 +66,7 @@ async def test_quoted_timeout_message_is_the_real_one() -> None:
         server.create(PODS, {"metadata": {"name": "web", "namespace": "shop"}, "status": status})
         with pytest.raises(TimeoutError) as raised:
             await wait_for(api, PODS, "web", pod_ready, namespace="shop", timeout=60)
-    assert blocks("waiting", "text") == [f"TimeoutError: {raised.value}\n"]
+    assert blocks("scripts", "text") == [f"TimeoutError: {raised.value}\n"]
 
 
 READY = {"phase": "Running", "conditions": [condition("Ready")]}
@@ -77,10 +77,10 @@ def pod(name, status, app="web", **metadata):
 
 
 async def test_wait_for_pods_needs_enough_ready_pods() -> None:
-    """When `wait_for_pods` from docs/waiting.md is given `at_least=2`, it should wait until two or more pods match and
+    """When `wait_for_pods` from docs/scripts.md is given `at_least=2`, it should wait until two or more pods match and
     all are Ready. Terminating and finished pods should not count.
     """
-    wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
+    wait_for_pods = program("scripts", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         waiting = asyncio.create_task(wait_for_pods(api, "app=web", at_least=2))
 
@@ -106,10 +106,10 @@ async def test_wait_for_pods_needs_enough_ready_pods() -> None:
 
 
 async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
-    """When no pod matches, `wait_for_pods` from docs/waiting.md should time out after five minutes. If listing pods is
+    """When no pod matches, `wait_for_pods` from docs/scripts.md should time out after five minutes. If listing pods is
     forbidden, it should raise SyncError instead.
     """
-    wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
+    wait_for_pods = program("scripts", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
         began = now()
         with pytest.raises(TimeoutError):
@@ -121,10 +121,10 @@ async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
 
 
 async def test_website_condition_tracks_the_rollout() -> None:
-    """When a Deployment's rollout gets stuck and later completes, the example controller in docs/waiting.md should
+    """When a Deployment's rollout gets stuck and later completes, the example controller in docs/scripts.md should
     report "ProgressDeadlineExceeded" and then "RolledOut" in a status condition of its Website custom resource.
     """
-    add_website_controller = program("waiting", "add_website_controller")["add_website_controller"]
+    add_website_controller = program("scripts", "add_website_controller")["add_website_controller"]
     async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:
         server.create(WEBSITES, website(image="web:1"))
 

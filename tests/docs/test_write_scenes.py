@@ -86,7 +86,7 @@ class TestRecordDomain(WebsiteWrite):
 
 
 class TestSetImage(WebsiteWrite):
-    program = "howto/typed: set_image"
+    program = "models: set_image"
     edits = (Change(WEBSITES, "shop/a", {"spec": {"containers": [{"name": "log"}, {"name": "web", "args": ["-v"]}]}}),)
 
     async def reconcile(self, obj, context):

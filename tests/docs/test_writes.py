@@ -1,4 +1,4 @@
-"""Run the examples of writes.md and howto/ownership.md, and check that they do what the pages say."""
+"""Run the examples of writes.md and writes.md, and check that they do what the pages say."""
 
 from __future__ import annotations
 
@@ -79,11 +79,11 @@ async def test_patch_object_neither_creates_nor_adopts(server):
 
 
 async def test_deleted_website_removes_only_its_own_shared_key(server):
-    """When a Website custom resource is deleted, the example finalizer in docs/howto/ownership.md should remove that
+    """When a Website custom resource is deleted, the example finalizer in docs/writes.md should remove that
     Website's entry from a shared ConfigMap and keep the entries of other Websites.
     """
     server.create(WEBSITES, website("b"))
-    names = program("howto/ownership", "remove_entry")
+    names = program("writes", "remove_entry")
 
     def add_finalizer(_manager, controller):
         controller.finalizer("example.test/f", names["remove_entry"])
@@ -146,8 +146,8 @@ async def test_record_domain_lists_each_domain_once(server):
 
 
 async def test_set_image_keeps_the_rest_of_the_list(server):
-    """When `set_image` from docs/howto/typed.md runs, it should keep undeclared fields and the other containers."""
+    """When `set_image` from docs/models.md runs, it should keep undeclared fields and the other containers."""
     web, sidecar = {"name": "web", "image": "v1", "args": ["-v"]}, {"name": "sidecar"}
     server.patch(WEBSITES, "a", {"spec": {"containers": [web, sidecar]}}, namespace="shop")
-    await once(server, lambda _, context: program("howto/typed", "set_image")["set_image"](context, "a", "v2"))
+    await once(server, lambda _, context: program("models", "set_image")["set_image"](context, "a", "v2"))
     assert server.objects(WEBSITES)[0]["spec"]["containers"] == [web | {"image": "v2"}, sidecar]

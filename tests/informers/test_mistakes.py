@@ -64,7 +64,7 @@ async def test_namespace_pattern_is_rejected(pattern: str) -> None:
             lambda: ApiListerWatcher(api, PODS, namespace=pattern),
             lambda: FakeListerWatcher(PODS, namespace=pattern),
         ):
-            with pytest.raises(ValueError, match=r"not a valid namespace name .* patterns.*docs/howto/namespaces\.md"):
+            with pytest.raises(ValueError, match=r"not a valid namespace name .* patterns.*docs/informer\.md"):
                 call()
         assert server.requests == []
 

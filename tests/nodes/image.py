@@ -1,6 +1,6 @@
 """`python -m tests.nodes.image DIR` writes the build context of the image that these tests run.
 
-The context is the one that docs/howto/deploy.md describes: that page's Dockerfile, the operator of
+The context is the one that docs/deploy.md describes: that page's Dockerfile, the operator of
 docs/controller.md as `main.py`, and the files of this checkout.
 """
 
@@ -16,7 +16,7 @@ from tests.docs.pages import ROOT, blocks, defined
 
 def write_context(directory: Path) -> None:
     """Write the build context into a directory, which is created if necessary."""
-    (dockerfile,) = blocks("howto/deploy", "dockerfile")
+    (dockerfile,) = blocks("deploy", "dockerfile")
     (operator,) = [block for block in blocks("controller") if defined(block) == "operate"]
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "Dockerfile").write_text(dockerfile)

@@ -183,12 +183,12 @@ async def test_eviction_policy_is_suggested_for_crash_looping_pods(scene: Scene)
 async def test_job_draining_its_own_node_completes_only_if_it_excludes_its_pod(
     scene: Scene, flag: str, condition: str
 ) -> None:
-    """When the example Job in docs/howto/deploy.md drains the node it runs on, it should complete, because
+    """When the example Job in docs/deploy.md drains the node it runs on, it should complete, because
     `--pod-selector` excludes its own pod. If configured to evict its own pod last instead, the Job should fail.
     """
     await replica_set(scene, "web", container(scene, STOPS))
     await scene.ready_pods("web")
-    (manifest,) = [block for block in blocks("howto/deploy", "yaml") if "kind: Job" in block]
+    (manifest,) = [block for block in blocks("deploy", "yaml") if "kind: Job" in block]
     # The label `scene` keeps the drain away from the cluster's own pods.
     selectors = {
         "--pod-selector": f"--pod-selector=app!=drainer,scene={scene.namespace}",

@@ -1,4 +1,4 @@
-"""The operator of docs/controller.md, deployed as docs/howto/deploy.md describes."""
+"""The operator of docs/controller.md, deployed as docs/deploy.md describes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def generated_rules() -> list[Object]:
 async def manifest(scene: Scene, generated_rules: list[Object]) -> list[Object]:
     """The page's manifest with the test's image and the generated rules. The CRD is installed."""
     await scene.cluster.install(yaml.safe_load((DOCS / "examples/websites.crd.yaml").read_text()), WEBSITES)
-    text = blocks("howto/deploy", "yaml")[0].replace("registry.example.com/my-operator:1.0", scene.image)
+    text = blocks("deploy", "yaml")[0].replace("registry.example.com/my-operator:1.0", scene.image)
     objects = list(yaml.safe_load_all(text.replace("my-operator", scene.namespace)))
     (role,) = [obj for obj in objects if obj["kind"] == "ClusterRole"]
     role["rules"] = generated_rules
@@ -56,7 +56,7 @@ async def manifest(scene: Scene, generated_rules: list[Object]) -> list[Object]:
 async def deploy_two_replicas(scene: Scene, manifest: list[Object]) -> list[Object]:
     """Install the manifest with the page's settings for two replicas, and return the pods once both are ready."""
     *others, deployment = manifest
-    settings = blocks("howto/deploy", "yaml")[1].replace("my-operator", scene.namespace)
+    settings = blocks("deploy", "yaml")[1].replace("my-operator", scene.namespace)
     merge = ["patch", "--local", "--filename=-", "--output=json", f"--patch={settings}"]
     await scene.install([*others, json.loads(await scene.kubectl(*merge, stdin=json.dumps(deployment)))])
     return await scene.ready_pods(scene.namespace, 2)

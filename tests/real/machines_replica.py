@@ -1,4 +1,4 @@
-"""Runs the `main` of docs/howto/namespaces.md on a port of its own, because the replicas of a test share one host.
+"""Runs the `main` of docs/informer.md on a port of its own, because the replicas of a test share one host.
 
 `python -m tests.real.machines_replica PORT DIRECTORY NAMESPACE...`
 """
@@ -18,6 +18,6 @@ async def switch_off(key):
 if __name__ == "__main__":
     port, directory, *namespaces = sys.argv[1:]
     sys.path.append(str(DOCS / "examples"))
-    names = program("howto/namespaces", "main")
+    names = program("informer", "run")
     names["Manager"] = partial(names["Manager"], host="127.0.0.1", port=int(port))
-    asyncio.run(names["main"](namespaces, Path(directory), switch_off))
+    asyncio.run(names["run"](namespaces, Path(directory), switch_off))

@@ -118,10 +118,10 @@ async def test_late_gevent_patching_fails_the_worker_with_advice(core, namespace
 
 @pytest.mark.parametrize("worker", WORKERS)
 async def test_documented_application_serves_a_new_namespace(core, worker, tmp_path):
-    """When the WSGI application in docs/blocking.md runs under `gunicorn --preload`, its response, a list of
+    """When the WSGI application in docs/scripts.md runs under `gunicorn --preload`, its response, a list of
     namespaces, should include a namespace created after startup.
     """
-    (text,) = [text for text in blocks("blocking") if "def application(" in text]
+    (text,) = [text for text in blocks("scripts") if "def application(" in text]
     (tmp_path / "app.py").write_text(text)
     async with gunicorn(core, worker, ["--preload", "--config=python:app"], folder=tmp_path, module="app") as get:
         assert "kube-system" in (await get()).split()

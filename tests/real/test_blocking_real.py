@@ -72,14 +72,14 @@ async def test_forbidden_list_raises_without_a_timeout(core, kind):
 
 
 async def test_ctrl_c_during_a_drain_uncordons_and_stops_evicting(pool):
-    """When Ctrl-C interrupts `drain_or_undo` from docs/blocking.md while a PDB blocks the eviction, the node should be
+    """When Ctrl-C interrupts `drain_or_undo` from docs/scripts.md while a PDB blocks the eviction, the node should be
     uncordoned. No pod should be evicted even if the PDB later allows a disruption.
     """
     (node,) = await pool.nodes(1)
     await pool.app("web", 1)
     await pool.budget("web", 0)
     placed = await pool.pods(node)
-    (text,) = [text for text in blocks("blocking") if "def drain_or_undo(" in text]
+    (text,) = [text for text in blocks("scripts") if "def drain_or_undo(" in text]
     text += f"""
 import sys, threading
 from kubernetes.config import new_client_from_config

@@ -32,10 +32,10 @@ async def place(core: Cluster) -> Place:
 
 
 async def test_documented_operator_keeps_the_desired_number_of_pods(core: Cluster, place: Place):
-    """When the operator in docs/howto/create.md runs, it should keep as many pods as a custom resource's `spec.workers`
+    """When the operator in docs/writes.md runs, it should keep as many pods as a custom resource's `spec.workers`
     asks for, each owned by that resource.
     """
-    names = program("howto/create", "add_worker_controller")
+    names = program("writes", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
     await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
     await place.create(widgets, "w", spec={"workers": 3})
@@ -129,10 +129,10 @@ async def test_apply_error_suggests_a_fix_for_an_object_without_managed_fields(c
 
 
 async def test_replacing_pods_repeatedly_does_not_warn_of_competing_controllers(core: Cluster, place: Place, caplog):
-    """When pods keep failing or being deleted, the operator in docs/howto/create.md should replace them. It should not
+    """When pods keep failing or being deleted, the operator in docs/writes.md should replace them. It should not
     log the "keeps repeating" warning, which is meant for two controllers that undo each other's writes.
     """
-    names = program("howto/create", "add_worker_controller")
+    names = program("writes", "add_worker_controller")
     widgets = names["WEBSITES"] = await core.widgets()
     await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
     await place.create(widgets, "w", spec={"workers": 6})

@@ -1,4 +1,4 @@
-"""A real API server accepts the manifest of docs/howto/deploy.md, whose RBAC permissions are sufficient."""
+"""A real API server accepts the manifest of docs/deploy.md, whose RBAC permissions are sufficient."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ async def log_in(cluster: Cluster, account: str, file: Path) -> Any:
 
 
 async def test_documented_manifest_grants_the_required_permissions(core: Cluster, tmp_path: Path) -> None:
-    """When the manifest in docs/howto/deploy.md is applied, its service account should be able to hold a Lease, watch
+    """When the manifest in docs/deploy.md is applied, its service account should be able to hold a Lease, watch
     and evict pods, and write Events, but not list Secrets.
     """
-    manifest = blocks("howto/deploy", "yaml")[0]
+    manifest = blocks("deploy", "yaml")[0]
     account = f"operator-{uuid.uuid4().hex[:8]}"
     for obj in yaml.safe_load_all(manifest.replace("my-operator", account)):
         resource = KINDS[obj["kind"]]

@@ -1,4 +1,4 @@
-"""The commands of docs/examples.md. They create the NodePool CRD, so they need a control plane of their own."""
+"""The commands of docs/index.md. They create the NodePool CRD, so they need a control plane of their own."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ async def test_commands_lead_to_the_output_on_the_page(server: OwnServer) -> Non
     """When a user runs the page's commands, it should print the page's output and cordon only the valid pool's nodes.
     If the CRD already exists, the commands should stop at the first one.
     """
-    _start, create, run, _stop = blocks("examples", "sh")
-    (shown,) = blocks("examples", "text")
+    _start, create, run, _stop = blocks("index", "sh")
+    (shown,) = blocks("index", "text")
     async with server.cluster() as cluster:
         await cluster.shell(create)
         _python, *arguments = shlex.split(run)

@@ -1,4 +1,4 @@
-"""The advice of howto/ownership.md about defaulted fields, on a real API server, which fills in defaults."""
+"""The advice of writes.md about defaulted fields, on a real API server, which fills in defaults."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ async def place(core: Cluster) -> Place:
 
 def of_the_guide(start: str) -> list[str]:
     """Return the pieces of code in the steps of the guide that begin so."""
-    steps = page("howto/migrate").partition("### Leaving kopf")[2].partition("\n#")[0]
+    steps = page("migrate").partition("### Leaving kopf")[2].partition("\n#")[0]
     return [code for code in re.findall("`([^`]+)`", steps) if code.startswith(start)]
 
 
@@ -399,10 +399,10 @@ async def test_hand_over_command_is_idempotent(core: Cluster, place: Place, opti
 
 
 async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster, place: Place):
-    """When an operator hands `spec.replicas` over to an autoscaler as docs/howto/ownership.md describes, the Deployment
+    """When an operator hands `spec.replicas` over to an autoscaler as docs/writes.md describes, the Deployment
     should never scale down during the handover.
     """
-    deploy = program("howto/ownership", "deploy")["deploy"]
+    deploy = program("writes", "deploy")["deploy"]
     body = deployment(shop(pod={"nodeSelector": {"no": "node"}}))
 
     async def replicas_after(*steps: int | None) -> list[int]:

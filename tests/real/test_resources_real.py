@@ -21,7 +21,7 @@ async def test_constants_match_discovery(core: Cluster) -> None:
 
 async def test_constants_match_an_old_server(old: Cluster) -> None:
     """When the API server runs Kubernetes 1.20, its stable, listable built-in resources should match the constants,
-    such as `PODS`, that docs/reference/resources.md lists as available in 1.20.
+    such as `PODS`, that docs/reference.md lists as available in 1.20.
     """
     await compare_with_discovery(old)
 
@@ -40,7 +40,7 @@ async def compare_with_discovery(cluster: Cluster) -> None:
     }
 
     minor = int((await cluster.request("GET", "/version"))["minor"].rstrip("+"))
-    (rows,) = tables(page("reference/resources")).values()
+    (rows,) = tables(page("reference")).values()
     names = [name.strip("`") for name, *_, since in rows if int((since or "1.20").removeprefix("1.")) <= minor]
     constants = [getattr(resources, name) for name in names]
     assert served == {(str(resource), resource.kind, resource.namespaced) for resource in constants}

@@ -125,7 +125,7 @@ async def test_teardown_drains_the_hosted_cluster(management, pool, node, worklo
 
 @pytest.mark.usefixtures("_machines")
 async def test_main_releases_a_machine_after_its_drain(management, pool, node, workload_server, monkeypatch, caplog):
-    """When the `main` of docs/howto/namespaces.md finalizes a Machine, it should first drain the workload cluster's Node."""
+    """When the `main` of docs/informer.md finalizes a Machine, it should first drain the workload cluster's Node."""
     metadata = {"name": "m", "namespace": "default", "finalizers": ["example.test/drain"]}
     await management.create(MACHINES, {"metadata": metadata, "spec": {"nodeName": node}})
     await management.delete(MACHINES, "m", namespace="default")

@@ -26,11 +26,11 @@ def in_namespace(stage: Stage, wait):
 async def test_job_wait_raises_on_failure_and_returns_on_completion(
     core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys
 ) -> None:
-    """When the example `wait_for_migration` in docs/waiting.md waits for a Job, it should raise WaitError if the Job
+    """When the example `wait_for_migration` in docs/scripts.md waits for a Job, it should raise WaitError if the Job
     fails, and print the completion time if the Job succeeds.
     """
     config = pytest.importorskip("kubernetes.config")
-    names = program("waiting", "wait_for_migration")
+    names = program("scripts", "wait_for_migration")
     async with staged(core_kubeconfig, nodes=1) as stage:
         monkeypatch.setattr(names["blocking"], "wait_for", in_namespace(stage, names["blocking"].wait_for))
 
@@ -51,9 +51,9 @@ async def test_pod_wait_ignores_terminating_and_completed_pods(
     core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When a label selector matches no pods, or only terminating and completed ones, `wait_for_pods` from
-    docs/waiting.md should keep waiting until new pods are Ready.
+    docs/scripts.md should keep waiting until new pods are Ready.
     """
-    wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
+    wait_for_pods = program("scripts", "wait_for_pods")["wait_for_pods"]
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
         monkeypatch.setattr(InformerFactory, "informer", in_namespace(stage, InformerFactory.informer))
         waiting = stage.spawn(wait_for_pods(api, "app=web"))
@@ -80,10 +80,10 @@ async def test_pod_wait_ignores_terminating_and_completed_pods(
 
 
 async def test_operator_condition_tracks_the_rollout(core_kubeconfig: Path) -> None:
-    """When a Deployment's rollout gets stuck and later recovers, the example operator in docs/waiting.md should report
+    """When a Deployment's rollout gets stuck and later recovers, the example operator in docs/scripts.md should report
     each change in a status condition of the custom resource that owns the Deployment.
     """
-    operator, check = program("waiting", "add_website_controller"), program("waiting", "check_rollout")
+    operator, check = program("scripts", "add_website_controller"), program("scripts", "check_rollout")
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
         check["wait_for"] = in_namespace(stage, check["wait_for"])
         websites = operator["WEBSITES"] = await stage.cluster.widgets()

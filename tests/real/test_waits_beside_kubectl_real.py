@@ -1,6 +1,6 @@
 """Edge cases of waits, compared with `kubectl wait` or `kubectl rollout status`.
 
-docs/reference/waiting.md explains the differences. The scenarios mostly wait for controllers, so the first test runs
+docs/scripts.md explains the differences. The scenarios mostly wait for controllers, so the first test runs
 them all concurrently, and each test reports one outcome.
 """
 
@@ -355,7 +355,7 @@ async def rollback_leaves_a_pod_below_the_partition(stage: Stage) -> None:
 
 @scene
 async def partition_is_rolled_back_step_by_step(stage: Stage) -> None:
-    wait_for_step = program("reference/waiting", "wait_for_step")["wait_for_step"]
+    wait_for_step = program("scripts", "wait_for_step")["wait_for_step"]
     await canary(stage, "stepwise", 1)
     for ordinal, expected in ((2, ["none", "v2", "none"]), (1, ["none"] * 3), (0, ["none"] * 3)):
         await stage.update(STATEFUL_SETS, "stepwise", "none", **partition(ordinal))

@@ -1,4 +1,4 @@
-"""Which repeated creates are replacements, and which are slowed down. The operator is the program of howto/create.md."""
+"""Which repeated creates are replacements, and which are slowed down. The operator is the program of writes.md."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GENERATED = {"metadata": {"generateName": "c-"}}
 async def pool_of(server, workers):
     server.add_resource(PODS)
     server.create(WEBSITES, website(workers=workers))
-    add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
+    add_worker_controller = program("writes", "add_worker_controller")["add_worker_controller"]
     async with operating(server, Calls(), lambda manager, _: add_worker_controller(manager), name="idle"):
         yield
 
