@@ -134,7 +134,7 @@ groups:
           summary: "The controller {{ $labels.controller }} has been failing to reconcile an object for at least 15 minutes"
           description: >-
             The leader's log names each object with its error, in a line with "failed:".
-            Unless that error is a RetryError, the object also has an Event:
+            Unless that error is a RetryError or comes from a singleton or a task, the object also has an Event:
             kubectl get events -A --field-selector reason=ReconcileFailed
           runbook: docs/on-call.md#from-an-alert
       # This lists the labels to keep, because any label that differs between replicas would make a standby look leaderless.

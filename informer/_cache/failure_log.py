@@ -6,7 +6,7 @@ import logging
 
 from attrs import define, field
 
-from informer._core.errors import InformerError
+from informer._core.errors import InformerError, message_of
 from informer._core.problems import excerpt
 from informer._core.resource import Resource
 from informer._listerwatcher.storage_errors import is_storage_error, with_first_cause
@@ -71,10 +71,7 @@ def describe(error: BaseException, resource: Resource) -> str:
     if isinstance(error, InformerError):
         return str(error)
     name = type(error).__name__
-    try:
-        text = "" if resource.sensitive else excerpt(" ".join(str(error).split()), 1000)
-    except Exception:  # noqa: BLE001 - any `__str__` may raise, as that of a ClientResponseError without a request
-        text = ""
+    text = "" if resource.sensitive else excerpt(" ".join(message_of(error).split()), 1000)
     return f"{name}: {text}" if text else name
 
 

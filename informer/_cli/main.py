@@ -15,7 +15,7 @@ from informer._cli.errors import CommandError, one_line
 from informer._cli.parser import parse
 from informer._client.connection.errors import ConfigError
 
-OK, BAD, CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 0, 1, 2, 141, 130
+CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 2, 141, 130
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

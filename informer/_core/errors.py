@@ -32,6 +32,14 @@ def hide_credentials(text: str) -> str:
     return _CREDENTIALS.sub("***", text)
 
 
+def message_of(error: BaseException) -> str:
+    """Return an exception's message, or an empty string if its `__str__` fails."""
+    try:
+        return str(error)
+    except Exception:  # noqa: BLE001 - any `__str__` may raise, as that of a ClientResponseError without a request
+        return ""
+
+
 def error_for_log(error: BaseException, *, sensitive: bool) -> BaseException:
     """Return the exception to pass to a logger as `exc_info`.
 

@@ -261,7 +261,8 @@ class Controller(Runner, Generic[M]):
             key: The object's `namespace/name`, or `name` if it is cluster-scoped. A key without an object is not
                 reconciled. For work that belongs to no object, use `Manager.singleton`.
             priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. An object's
-                first cleanup, and the first reconcile after a requeue's `Deadline` has passed, have priority 1.
+                first cleanup, and the first reconcile after a requeue's `Deadline` has passed, have priority 1. A
+                reconcile's retries keep the priority that you give it.
 
         Raises:
             ValueError: `key` does not have that form.
@@ -305,6 +306,7 @@ class Controller(Runner, Generic[M]):
         try:
             obj = await self._unselected.read(item.key)
         except InformerError as error:
+            self._failing.on_failure(item.key, None, error)
             queue.done(item, error)
             _log.warning("controller %s: cannot tell if %s still has the finalizer: %s", self.name, item.key, error)
         else:
@@ -312,8 +314,9 @@ class Controller(Runner, Generic[M]):
                 self._forget(queue, item)
             elif not self._postpone(queue, item, obj):
                 await self._work(queue, item, obj, writer, free)
-                # No watch event will report this object's deletion, so drop its history now.
-                if item.key not in self._unselected.suspects:
+                if item.key in self._unselected.suspects:
+                    self._unselected.on_unfinished(obj)
+                else:  # No watch event will report this object's deletion, so drop its history now.
                     self._histories.pop(item.key, None)
                 return
         free.release()

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from informer._core.errors import ApiError
+from informer._core.errors import ApiError, message_of
 from informer._core.tasks import TaskGroup
 from informer.controller._failures import NotAsyncError, RetryError, most_serious, require_awaitable, retry_delay
 from informer.controller._leaderelection.elector import Leadership, NotLeaderError, has_ended
+from informer.controller._metrics import TaskGauges
 from informer.controller._workqueue import Backoff
 
 _log = logging.getLogger("informer.controller")
@@ -25,7 +27,10 @@ class LeaderTask:
         self.name = name
         self._function = function
         self._attempt: asyncio.Task[Exception | None] | None = None
+        self._clock: Callable[[], float] = time.monotonic  # replaced by that of the loop, which may not be running yet
         self._called_at = 0.0
+        self._is_called = False
+        self._failing_since: float | None = None
         self._has_logged_traceback = False  # for one of the current consecutive failures
         self._closing = asyncio.Event()
 
@@ -33,6 +38,17 @@ class LeaderTask:
     def active(self) -> bool:
         """Whether an attempt is in progress, including the wait before it."""
         return self._attempt is not None and not self._attempt.done()
+
+    def gauges(self) -> TaskGauges:
+        """Return whether the task is failing, and for how long. This can be called from any thread."""
+        since = self._failing_since
+        if since is None or (self._is_called and self._has_recovered()):
+            return TaskGauges(0, 0.0)
+        return TaskGauges(1, self._clock() - since)
+
+    def _has_recovered(self) -> bool:
+        """Return whether the latest call has lasted for long enough to end a series of failures."""
+        return self._clock() - self._called_at > _BACKOFF.maximum
 
     def shut_down(self) -> None:
         """Cancel the function. `run` returns once the function has exited."""
@@ -45,7 +61,8 @@ class LeaderTask:
 
         Even if cancelled, this does not return before the function has exited.
         """
-        clock, failures = asyncio.get_running_loop().time, 0
+        self._clock = asyncio.get_running_loop().time
+        failures = 0
         while not self._closing.is_set():
             # Run each attempt in its own task, so that a CancelledError from inside the function counts as an ordinary
             # failure.
@@ -61,7 +78,9 @@ class LeaderTask:
             if self._closing.is_set() or isinstance(error, NotAsyncError):
                 self._log_failure(error, leadership, "it is not started again", first=True)
                 return
-            failures = 1 if clock() - self._called_at > _BACKOFF.maximum else failures + 1
+            failures = 1 if self._has_recovered() else failures + 1
+            if failures == 1:
+                self._failing_since = self._clock()
             asked = retry_delay(error)
             delay = _BACKOFF.delay(failures) if asked is None else max(asked, _BACKOFF.initial)
             follows = f"failure {failures} in a row; it starts again in {delay:.1f} s"
@@ -70,12 +89,15 @@ class LeaderTask:
 
     async def _call(self, leadership: Leadership, wait: Callable[[], Awaitable[None]]) -> Exception | None:
         await wait()
-        self._called_at = asyncio.get_running_loop().time()
+        self._called_at = self._clock()
+        self._is_called = True
         try:
             leadership.check()
             await require_awaitable(self._function(), self._function)
         except Exception as error:  # noqa: BLE001 - the caller's function
             return most_serious(error)
+        finally:
+            self._is_called = False
         return None
 
     def _log_failure(self, error: Exception, leadership: Leadership, follows: str, *, first: bool) -> None:
@@ -91,7 +113,7 @@ class LeaderTask:
             "task %s failed: %s: %s (%s)",
             self.name,
             type(error).__name__,
-            error,
+            message_of(error),
             follows,
             exc_info=error if with_traceback else None,
         )

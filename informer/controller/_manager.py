@@ -42,7 +42,13 @@ from informer.controller._endpoints import serving
 from informer.controller._gate import Gate
 from informer.controller._leader_task import LeaderTask
 from informer.controller._leaderelection.elector import LeaderElector, Leadership, has_ended
-from informer.controller._metrics import ControllerMetrics, count_leader, write_counter
+from informer.controller._metrics import (
+    ControllerMetrics,
+    count_leader,
+    observing_manager,
+    observing_task,
+    write_counter,
+)
 from informer.controller._names import function_name, require_field_manager, require_lease_name
 from informer.controller._runner import Runner
 from informer.controller._signals import on_signals
@@ -246,7 +252,7 @@ class Manager:
     async def _enter(self) -> None:
         if self._handle_signals:
             self._stack.enter_context(on_signals(self._on_signal))
-        count_leader(self._registry, self.name, 0)
+        self._stack.enter_context(observing_manager(self._registry, self.name))
         if self._api is None:
             # Lazy is not the default. Under a CPU limit and without cached bytecode, importing kubernetes-asyncio in a
             # reconcile blocks the event loop for long enough that the leader loses its Lease.
@@ -514,7 +520,8 @@ class Manager:
         The task starts once the caches have synced. If a cache keeps failing or is very slow, the task starts as soon
         as any controller can start without that cache. The task is cancelled before the Lease is released, and when
         the Lease is lost. If it raises, the error is logged and the task is restarted with exponential backoff, or
-        after the `delay` of a `RetryError`. If it returns, it is not restarted.
+        after the `delay` of a `RetryError`. If it returns, it is not restarted. While it keeps failing, it counts in
+        `informer_failing_keys`, with the label `controller="task NAME"`.
 
         Args:
             function: A coroutine function without arguments.
@@ -662,7 +669,11 @@ class Manager:
 
     def _begin_task(self, task: LeaderTask) -> None:
         if self._group is not None and self._writer is not None and not self._stopping.is_set():
-            self._group.create_task(task.run(self._writer.leadership, self._gate.wait), name=f"task {task.name}")
+            self._group.create_task(self._run_task(task, self._writer.leadership), name=f"task {task.name}")
+
+    async def _run_task(self, task: LeaderTask, leadership: Leadership) -> None:
+        with observing_task(self._registry, task.name, task.gauges):
+            await task.run(leadership, self._gate.wait)
 
     async def _run_controller(self, controller: Runner, writer: Writer) -> None:
         await self._gate.wait(controller)
@@ -675,7 +686,7 @@ class Manager:
 
         Requiring leadership would deadlock a rolling update, which keeps the old leader until a new pod is ready.
         """
-        return readiness(*self._informers())
+        return readiness(*self._awaited_informers())
 
     def _liveness(self) -> tuple[int, str]:
         status, text = liveness(*self._informers())

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import weakref
+from collections import Counter as Tally
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -29,6 +31,13 @@ class Gauges(NamedTuple):
     oldest_terminating_seconds: float
 
 
+class TaskGauges(NamedTuple):
+    """The fields of `Gauges` that a task of the leader has too."""
+
+    failing_keys: int
+    oldest_failure_seconds: float
+
+
 _GAUGE_HELP = {
     "informer_queue_depth": "The number of objects in the work queue that are waiting for a worker.",
     "informer_workers": "The maximum number of concurrent reconciles.",
@@ -50,7 +59,8 @@ class _Families:
     unseen_write_seconds: Any
     leader: Any
     writes: Any
-    controllers: list[tuple[str, Callable[[], Gauges]]] = field(factory=list)
+    controllers: list[tuple[str, Callable[[], Gauges | TaskGauges]]] = field(factory=list)
+    managers: Tally[str] = field(factory=Tally)
 
     def describe(self) -> list[Any]:
         """Return no descriptions, so that registering this collector does not call `collect`."""
@@ -61,14 +71,15 @@ class _Families:
         from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - only with a registry
 
         # Controllers of different managers in one process may share a name. Their values are combined.
-        named: dict[str, list[Gauges]] = {}
+        named: dict[str, list[dict[str, float]]] = {}
         for name, read in [*self.controllers]:
-            named.setdefault(name, []).append(read())
+            named.setdefault(name, []).append(read()._asdict())
         for gauge, text in _GAUGE_HELP.items():
             family = GaugeMetricFamily(gauge, text, labels=["controller"])
+            field_name = gauge.removeprefix("informer_")
             for name, readings in named.items():
-                values = [float(getattr(reading, gauge.removeprefix("informer_"))) for reading in readings]
-                family.add_metric([name], max(values) if gauge.endswith("_seconds") else sum(values))
+                if values := [reading[field_name] for reading in readings if field_name in reading]:
+                    family.add_metric([name], float(max(values) if gauge.endswith("_seconds") else sum(values)))
             yield family
 
 
@@ -116,6 +127,33 @@ class ControllerMetrics:
         if family not in self._histograms:
             self._histograms[family] = family.labels(self._name)
         self._histograms[family].observe(seconds)
+
+
+@contextmanager
+def observing_task(registry: CollectorRegistry, name: str, read: Callable[[], TaskGauges]) -> Iterator[None]:
+    """Include a task of the leader in the gauges of failures, as if it were a controller with one key."""
+    observed = families_of(registry).controllers
+    entry = f"task {name}", read
+    observed.append(entry)
+    try:
+        yield
+    finally:
+        observed.remove(entry)
+
+
+@contextmanager
+def observing_manager(registry: CollectorRegistry, name: str) -> Iterator[None]:
+    """Export the leader gauge until the last manager of this name has stopped. It would then look leaderless for ever."""
+    families = families_of(registry)
+    families.managers[name] += 1
+    families.leader.labels(name)
+    try:
+        yield
+    finally:
+        families.managers[name] -= 1
+        if not families.managers[name]:
+            del families.managers[name]
+            families.leader.remove(name)
 
 
 def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> None:

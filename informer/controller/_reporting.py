@@ -11,6 +11,7 @@ from informer._core.errors import (
     ApiError,
     InformerError,
     error_for_log,
+    message_of,
 )
 from informer.controller._failures import TerminalError, is_expected, is_namespace_terminating, is_race
 from informer.controller._leaderelection.elector import NotLeaderError, has_ended
@@ -91,7 +92,7 @@ class Reporter:
         level = logging.INFO if expected else logging.ERROR
         if writes.finalizing and is_namespace_terminating(error):
             level = logging.WARNING  # This finalizer cannot succeed, so it blocks the namespace's deletion.
-        text = f"{type(error).__name__}: {error}"
+        text = f"{type(error).__name__}: {message_of(error)}"
         if deleted:
             follows = "it was deleted meanwhile"
         elif isinstance(error, TerminalError):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from eviction import Requeue
@@ -114,8 +114,11 @@ class Run:
         """Whether the reconciled object was deleted after the reconcile began."""
         return self.writes.reconciled is not None and (self.writes.uid, "") in self.changes
 
-    async def end(self) -> None:
-        """Wait for the reconcile function to end, and cancel it if it exceeds the timeout."""
+    async def end(self, on_ignored: Callable[[Exception], None]) -> None:
+        """Wait for the reconcile function to end, and cancel it if it exceeds the timeout.
+
+        If the function ignores the cancellation, pass the timeout to `on_ignored`, because it may never end.
+        """
         await asyncio.wait([self.task], timeout=self._timeout)
         if not self.active:
             return
@@ -126,6 +129,7 @@ class Run:
         if self.active:
             text = "%s: the run for %s was cancelled after %g s and does not end; it occupies a worker"
             _log.error(text, self._name, self.writes.key, self._timeout)
+            on_ignored(RunTimeoutError(self._timeout, self._awaits))
             await asyncio.wait([self.task])
 
     async def cancel(self) -> None:

@@ -132,7 +132,7 @@ class Runner(ABC):
     # ------------------------------------------------------------------ running
 
     async def _run(self, writer: Writer, gate: Gate | None = None) -> None:
-        """Enqueue every existing key, and process the queue until `shut_down` is called.
+        """Enqueue every existing key, and process the queue until `_shut_down` is called.
 
         Call this only after `gate.wait` has returned.
         """
@@ -162,6 +162,7 @@ class Runner(ABC):
             queue.shut_down()
             self._queue = None
             self._metrics.forget(self._gauges)
+            self._failing.clear()
             if self._marker_checks is not None:
                 self._marker_checks.cancel()
 
@@ -193,7 +194,7 @@ class Runner(ABC):
     def _shut_down(self) -> None:
         """Stop starting reconciles, and stop waiting for the caches to reflect their writes.
 
-        `run` returns once the reconciles in progress have finished.
+        `_run` returns once the reconciles in progress have finished.
         """
         self._closing = True
         if self._queue is not None:
@@ -244,7 +245,7 @@ class Runner(ABC):
         if self._closing:
             run.skip_caches()
         try:
-            await run.end()
+            await run.end(on_ignored=partial(self._failing.on_failure, item.key, writes.reconciled))
             logged_as.end()
             free.release()
             seconds = run.seconds
@@ -296,7 +297,7 @@ class Runner(ABC):
 
     @property
     def _started(self) -> bool:
-        """Whether `run` has been called and has not returned yet."""
+        """Whether `_run` has been called and has not returned yet."""
         return self._queue is not None
 
     @property

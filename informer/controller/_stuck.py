@@ -7,6 +7,7 @@ with the number of healthy objects.
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Iterator
 from datetime import datetime
@@ -16,11 +17,14 @@ from typing import NamedTuple
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
-from informer.controller._failures import RetryError
+from informer.controller._failures import RetryError, is_expected
 from informer.controller._writes.events import RECONCILE_FAILED, Trouble
 from informer.controller._writes.reconcile_writer import Reconciled
 
+_log = logging.getLogger("informer.controller")
+
 _EVENT_AFTER_SECONDS = 60.0
+_WARN_AFTER_SECONDS = 600.0  # before the alert fires
 
 
 class _Failure(NamedTuple):
@@ -48,6 +52,7 @@ class FailingKeys:
         self._controller = controller
         self._clock: Callable[[], float] = time.monotonic  # replaced by that of the loop, which may not be running yet
         self._failures: dict[str, _Failure] = {}
+        self._warnings: dict[str, asyncio.Handle] = {}
 
     def __len__(self) -> int:
         return len(self._failures)
@@ -60,10 +65,25 @@ class FailingKeys:
         if earlier is not None and earlier.uid == failure.uid:
             failure = failure._replace(since=earlier.since)
         self._failures[key] = failure
+        if is_expected(error) and key not in self._warnings:
+            # Such a failure is logged at INFO, so by default nothing would name the key for which the alert fires.
+            loop = asyncio.get_running_loop()
+            self._warnings[key] = loop.call_later(_WARN_AFTER_SECONDS, self._warn, key, type(error).__name__)
+
+    def _warn(self, key: str, cause: str) -> None:
+        text = "controller %s: %s failed: %s (it has not succeeded for 10 minutes; the details are logged at INFO)"
+        _log.warning(text, self._controller, key, cause, extra={"controller": self._controller, "key": key})
 
     def forget(self, key: str) -> None:
         """End the series of a key that has succeeded, or whose object was deleted."""
         self._failures.pop(key, None)
+        if key in self._warnings:
+            self._warnings.pop(key).cancel()
+
+    def clear(self) -> None:
+        """End every series, because the controller has stopped."""
+        for key in [*self._failures]:
+            self.forget(key)
 
     @property
     def oldest_seconds(self) -> float:

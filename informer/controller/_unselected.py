@@ -107,7 +107,7 @@ class Unselected:
         namespace, _, name = key.rpartition("/")
         # Remove the key before the request, because it may become a suspect again meanwhile.
         uid = self.suspects.pop(key)
-        scope = self.informer._scopes.get("") or self.informer._scopes.get(namespace)
+        scope = self._scope_of(key)
         if scope is None:
             self.terminating.forget(key)
             return None
@@ -128,6 +128,18 @@ class Unselected:
         self.suspects[key] = obj.uid  # The object remains a suspect until it has been finalized.
         return obj
 
+    def on_unfinished(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Watch an object whose cleanup has not finished, so that its next change or its deletion is noticed.
+
+        No tracker knows an object that was already terminating when it stopped matching the selectors.
+        """
+        scope = self._scope_of(obj.key)
+        if scope is not None and scope in self._trackers:
+            self._trackers[scope].follow(obj)
+
+    def _scope_of(self, key: str) -> Scope[KubeObject] | None:
+        return self.informer._scopes.get("") or self.informer._scopes.get(key.rpartition("/")[0])
+
     async def run(self) -> None:
         """Run a `_Tracker` for each synced scope if unselected objects are to be finalized. This runs until it is
         cancelled.
@@ -141,7 +153,7 @@ class Unselected:
                         running[scope] = tasks.create_task(tracker.run(namespace), name=f"unselected {scope.name}")
                 for scope in [scope for scope in running if not scope.wanted_by]:
                     running.pop(scope).cancel()
-                    del self._trackers[scope]
+                    self._trackers.pop(scope).discard_all()
                 await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -192,6 +204,12 @@ class _Tracker:
         """
         self._wanted.set()
 
+    def follow(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Start to watch an unselected object whose present state the controller has already handled."""
+        if obj.key not in self._known:
+            self._known[obj.key] = _state(obj)
+            self.wake()
+
     def collect(self) -> _Tracker:
         self._wanted.clear()
         self._unlisted = {*self._known}
@@ -203,7 +221,7 @@ class _Tracker:
             self.discard(key)
         elif self.scope.cache.state.get(key) is None:
             self._unlisted.discard(key)
-            state = (event.uid, metadata.deletion_timestamp, metadata.generation)
+            state = _state(_object(event))
             if metadata.deletion_timestamp is not None and state != self._known.get(key):
                 self.owner.suspects[key] = event.uid
                 self.owner.terminating.note(_object(event))
@@ -213,6 +231,10 @@ class _Tracker:
     def discard(self, key: str, /) -> None:
         if self._known.pop(key, None) is not None and key in self.owner.suspects:
             self.owner.add(key)  # A cleanup that is not retried would otherwise count as stuck for ever.
+
+    def discard_all(self) -> None:
+        for key in [*self._known]:
+            self.discard(key)
 
     async def publish(self, _resource_version: str, /) -> None:
         for key in self._unlisted:
@@ -236,6 +258,10 @@ class _Tracker:
         if all(self.scope.cache.state.get(key) is not None for key in self._known):
             self._known.clear()
             raise _NoneLeftError
+
+
+def _state(obj: KubeObject | QuarantinedObject) -> object:
+    return obj.uid, obj.metadata.deletion_timestamp, obj.metadata.generation
 
 
 def _object(item: Item[KubeObject] | Withheld) -> KubeObject | QuarantinedObject:

@@ -1054,7 +1054,7 @@ async def test_gauges_add_up_managers_of_the_same_name(server: FakeApiServer) ->
             await asyncio.sleep(1)
             assert (workers(), leaders()) == (8, 2)
         assert (workers(), leaders()) == (3, 1)
-    assert (workers(), leaders()) == (None, 0)
+    assert (workers(), leaders()) == (None, None)
 
 
 @pytest.mark.parametrize("bug", [False, True])

@@ -1,15 +1,17 @@
 """The gauges and Events that show work that a controller is not getting done."""
 
 import asyncio
+import logging
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions, checks
-from informer.controller import Requeue, RetryError, TerminalError
+from informer.controller import Manager, Requeue, RetryError, TerminalError
 from informer.controller import _stuck as stuck
-from informer.testing import now
+from informer.testing import faults, match, now
 from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import EVENTS, WEBSITES, operating, website
 
@@ -183,3 +185,152 @@ async def test_expected_and_short_failures_get_no_event(server):
     async with operating(server, reconcile):
         await asyncio.sleep(200)
     assert server.objects(EVENTS) == []
+
+
+async def test_reconcile_that_ignores_its_cancellation_counts_as_failing(server, gauge):
+    """When a reconcile goes on after its timeout, its key should count as failing although the reconcile never ends."""
+    released = asyncio.Event()
+
+    async def reconcile(_obj, _context):
+        with suppress(asyncio.CancelledError):
+            await released.wait()
+        await released.wait()
+
+    server.create(WEBSITES, website())
+    async with operating(server, reconcile, timeout=10, manager=gauge.settings):
+        await asyncio.sleep(115)
+        assert (gauge("failing_keys"), round(gauge("oldest_failure_seconds"))) == (1, 100)
+        released.set()
+        await asyncio.sleep(10)
+        assert gauge("failing_keys") == 0
+
+
+async def test_failing_task_counts_until_it_keeps_running(server):
+    """When a task of the leader keeps failing, it should count as a failing key until it has run for five minutes."""
+    registry, errors = CollectorRegistry(), [OSError()]
+
+    async def serve():
+        if errors:
+            raise errors[0]
+        await asyncio.Event().wait()
+
+    def read(name):
+        return registry.get_sample_value(f"informer_{name}", {"controller": "task serve"})
+
+    settings = {"options": InformerOptions(registry=registry)}
+    async with operating(server, Calls(), lambda manager, _: manager.task(serve, name="serve"), manager=settings):
+        await asyncio.sleep(1000)
+        assert (read("failing_keys"), round(read("oldest_failure_seconds")), read("workers")) == (1, 1000, None)
+        errors.clear()
+        await asyncio.sleep(601)
+        assert (read("failing_keys"), read("oldest_failure_seconds")) == (0, 0)
+    assert read("failing_keys") is None
+
+
+async def test_lasting_retry_error_is_named_once_above_info(server, caplog):
+    """When a key has raised `RetryError` for ten minutes, one warning should name it, and none a key that recovered."""
+    errors = {"lasting": RetryError(), "brief": RetryError()}
+    for name in errors:
+        server.create(WEBSITES, website(name))
+    async with operating(server, raising(errors)):
+        await asyncio.sleep(100)
+        del errors["brief"]
+        await asyncio.sleep(3600)
+    (line,) = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    assert line.startswith("controller websites: shop/lasting failed: RetryError")
+
+
+async def test_exception_without_a_message_fails_only_its_key(server, gauge):
+    """When the `__str__` of a reconcile's exception fails, the key should be retried, and the operator should go on."""
+
+    class BrokenError(Exception):
+        def __str__(self):
+            return 7  # noqa: PLE0307
+
+    server.create(WEBSITES, website())
+    async with operating(server, raising({"a": BrokenError()}), manager=gauge.settings) as (manager, _):
+        await asyncio.sleep(10)
+        assert (manager.leads, gauge("failing_keys")) == (True, 1)
+
+
+async def test_stopped_manager_does_not_look_leaderless(server):
+    """When the last manager of a name has stopped, the registry should have no leader gauge for that name."""
+    registry = CollectorRegistry()
+    settings = {"options": InformerOptions(registry=registry)}
+    async with operating(server, Calls(), manager=settings):
+        async with operating(server, Calls(), manager=settings):
+            await asyncio.sleep(1)
+        assert registry.get_sample_value("informer_leader", {"manager": "websites"}) == 1
+    assert registry.get_sample_value("informer_leader", {"manager": "websites"}) is None
+
+
+async def test_many_failures_do_not_hold_up_the_programs_events(server):
+    """When many objects fail at once, the program's own Event should still arrive promptly, and each should get one."""
+    names = [f"w{number}" for number in range(300)]
+    for name in names:
+        server.create(WEBSITES, website(name))
+
+    async def reconcile(obj, context):
+        if obj.name != "healthy":
+            raise TerminalError
+        context.event("Ready", "it works")
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(71)
+        server.create(WEBSITES, website("healthy"))
+        await asyncio.sleep(6)
+        assert "Ready" in {event["reason"] for event in server.objects(EVENTS)}
+        await asyncio.sleep(60)
+    assert {event["involvedObject"]["name"] for event in server.objects(EVENTS)} == {"healthy", *names}
+
+
+@pytest.mark.parametrize("end", ["change", "deletion", "removed namespace"])
+async def test_object_that_is_unselected_while_terminating_is_watched(server, gauge, end):
+    """When an object whose cleanup has failed for good stops matching the selector, the controller should still notice
+    its change, its deletion or the removal of its namespace, and stop counting it.
+    """
+
+    async def clean_up(obj, _context):
+        if "fixed" not in obj["spec"]:
+            raise TerminalError
+
+    def setup(manager, _controller):
+        informers.append(manager.factory.informer(WEBSITES, label_selector="ours", namespace=["shop"]))
+        manager.controller(informers[0], Calls(), name="ours").finalizer(FINALIZER, clean_up, unselected=True)
+
+    def read(name):
+        return gauge.settings["options"].registry.get_sample_value(f"informer_{name}", {"controller": "ours"})
+
+    informers = []
+    server.create(WEBSITES, named("shop/a", labels={"ours": "yes"}) | {"spec": {}})
+    async with operating(server, Calls(), setup, manager=gauge.settings):
+        await asyncio.sleep(5)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(5)
+        server.patch(WEBSITES, "a", {"metadata": {"labels": None}}, namespace="shop")
+        await asyncio.sleep(100)
+        assert read("failing_keys") == 1
+        if end == "removed namespace":
+            await informers[0].remove_namespace("shop")
+        else:
+            patch = {"spec": {"fixed": True}} if end == "change" else {"metadata": {"finalizers": None}}
+            server.patch(WEBSITES, "a", patch, namespace="shop")
+        await asyncio.sleep(10)
+        assert (read("failing_keys"), read("oldest_terminating_seconds")) == (0, 0)
+        assert len(server.objects(WEBSITES)) == (end == "removed namespace")
+
+
+async def test_unselected_object_that_cannot_be_read_counts_as_failing(server, gauge):
+    """When the controller cannot find out whether an unselected object needs its cleanup, the key should be failing."""
+    server.create(WEBSITES, named("shop/a", labels={"ours": "yes"}))
+    async with server.api_client() as api:
+        manager = Manager("websites", api=api, leader_election=False, port=None, handle_signals=False, **gauge.settings)
+        await manager.start()
+        websites = manager.factory.informer(WEBSITES, label_selector="ours")
+        manager.controller(websites, Calls()).finalizer(FINALIZER, Calls(), unselected=True)
+        await asyncio.sleep(5)
+        server.faults.add(match(verb="list"), faults.status_answer(403, "Forbidden", "no"), times=None)
+        server.patch(WEBSITES, "a", {"metadata": {"labels": None}}, namespace="shop")
+        await asyncio.sleep(100)
+        assert gauge("failing_keys") == 1
+        await manager.stop()

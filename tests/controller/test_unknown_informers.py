@@ -76,3 +76,13 @@ async def test_other_cluster_and_custom_source_delay_nothing(server, caplog):
         controller.watches(remote, lambda _: []).watches(custom, lambda _: [])
         await asyncio.sleep(5)
     assert (calls, caplog.messages) == (["shop/a"], [])
+
+
+async def test_manager_is_not_ready_while_it_waits_for_another_factorys_informer(server):
+    """When a controller waits for a failing informer of another factory, the manager should not be ready."""
+    server.faults.add(match(resource=CONFIG_MAPS), faults.status_answer(403, "Forbidden", "no"), times=None)
+    async with managing(server.api_client()) as manager, InformerFactory(manager.api) as other:
+        manager.controller(manager.factory.informer(WEBSITES), Calls()).owns(other.informer(CONFIG_MAPS))
+        await asyncio.sleep(60)
+        status, text = manager._readiness()
+        assert (status, "configmaps" in text) == (503, True)

@@ -28,6 +28,8 @@ class Subjects:
             TypeError: The value does not identify an object.
         """
         if isinstance(value, KubeObject | QuarantinedObject):
+            if bool(value.namespace) != resource.namespaced:
+                raise TypeError(f"about= must have an object of {resource}, but {value.key} has another scope")
             return value
         found = _from_metadata(resource, value) or self._from_reads(resource, value)
         if found is None:

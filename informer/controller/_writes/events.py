@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import heapq
+import math
 import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterable
@@ -32,6 +34,7 @@ REFILL_SECONDS = 300.0
 _MESSAGE = 1000  # the longest message in bytes; the API server rejects more than 1024
 _KNOWN = 4096  # how many objects, and how many distinct Events, are remembered
 _LOOK_EVERY = 10.0  # seconds between two scans for troubles
+_PER_LOOK = 50  # half of what is delivered in that time, so that the program's own Events are not held up
 _REPEAT_SECONDS = 1800.0  # the server deletes an Event an hour after its last update
 
 
@@ -180,14 +183,16 @@ async def report_troubles(events: EventRecorder, troubles: Callable[[], Iterable
     reported_at: dict[Hashable, float] = {}
     while True:
         now = asyncio.get_running_loop().time()
-        earlier, reported_at = reported_at, {}
-        for resource, obj, reason, details, message in troubles():
-            identity = resource, obj.key, obj.uid, reason, details
-            at = earlier.get(identity)
-            if at is None or now - at >= _REPEAT_SECONDS:
-                events.record(resource, obj, reason, message(), warning=True)
-                at = now
-            reported_at[identity] = at
+        current: dict[Hashable, Trouble] = {
+            (one.resource, one.obj.key, one.obj.uid, one.reason, one.details): one for one in troubles()
+        }
+        reported_at = {identity: reported_at.get(identity, -math.inf) for identity in current}
+        due = [identity for identity, at in reported_at.items() if now - at >= _REPEAT_SECONDS]
+        for identity in heapq.nsmallest(_PER_LOOK, due, key=reported_at.__getitem__):
+            trouble = current[identity]
+            events.record(trouble.resource, trouble.obj, trouble.reason, trouble.message(), warning=True)
+            reported_at[identity] = now
+        del current  # do not keep the objects during the sleep
         await asyncio.sleep(_LOOK_EVERY)
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from informer import Metadata, checks
+from informer import KubeObject, Metadata, checks
 from informer.testing import End, faults, match
 from tests.controller.managing import managing, named
 from tests.controller.operating import CONFIG_MAPS, EVENTS, NODES, WEBSITES, website
@@ -150,7 +150,15 @@ async def test_singleton_records_events_about_listed_objects(server, model):
 
 
 @pytest.mark.parametrize(
-    "about", [(NODES, "node-1"), (NODES, None), (NODES, {"metadata": {"name": "a"}}), NODES, ("nodes", {})]
+    "about",
+    [
+        (NODES, "node-1"),
+        (NODES, None),
+        (NODES, KubeObject(b"{}", "a", "shop", "uid")),
+        (NODES, {"metadata": {"name": "a"}}),
+        NODES,
+        ("nodes", {}),
+    ],
 )
 async def test_about_must_identify_an_object(server, about):
     """When `about=` does not identify an object, `event` should raise instead of recording it for another one."""
