@@ -74,11 +74,6 @@ def test_the_official_client_has_the_same_paths() -> None:
 
 
 def test_reference_page_lists_every_constant() -> None:
-    """When `informer.resources` defines a constant, the reference documentation should list it with the right
-    apiVersion, kind and scope.
-    """
-    (rows,) = tables(page("reference")).values()
-    assert [row[:4] for row in rows] == [
-        [f"`{name}`", f"`{resource.api_version}`", resource.kind, "namespace" if resource.namespaced else "cluster"]
-        for name, resource in CONSTANTS.items()
-    ]
+    """When `informer.resources` defines a constant, the API reference should list it once."""
+    rows = tables(page("reference"))["Built-in resources"]
+    assert sorted(name for _, names in rows for name in re.findall(r"`(\w+)`", names)) == sorted(CONSTANTS)

@@ -13,6 +13,21 @@ INFORMER_TEST_NODES_IN_MANIFESTS
     A command prefix that runs a program, with its standard input, in the static pod directory of the node `{node}`.
 
 The three commands are optional. A test that needs a missing command is skipped.
+
+The tests take about six minutes, and have been run on two kubelets of 1.34 with containerd. This setup with Docker and
+kind is an untested example:
+
+    kind create cluster --config - <<END
+    {apiVersion: kind.x-k8s.io/v1alpha4, kind: Cluster, nodes: [{role: control-plane}, {role: worker}, {role: worker}]}
+    END
+    .venv/bin/python -m tests.nodes.image /tmp/context
+    docker build --tag operator:test /tmp/context
+    kind load docker-image operator:test
+    kind get kubeconfig > /tmp/kubeconfig
+
+    export INFORMER_TEST_NODES_KUBECONFIG=/tmp/kubeconfig INFORMER_TEST_NODES_IMAGE=operator:test
+    export INFORMER_TEST_NODES_POWER_OFF='docker pause {node}' INFORMER_TEST_NODES_POWER_ON='docker unpause {node}'
+    export INFORMER_TEST_NODES_IN_MANIFESTS='docker exec -i -w /etc/kubernetes/manifests {node}'
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ async def compare_with_discovery(cluster: Cluster) -> None:
     }
 
     minor = int((await cluster.request("GET", "/version"))["minor"].rstrip("+"))
-    (rows,) = tables(page("reference")).values()
-    names = [name.strip("`") for name, *_, since in rows if int((since or "1.20").removeprefix("1.")) <= minor]
+    rows = tables(page("reference"))["Built-in resources"]
+    names = [name.strip("` ") for since, row in rows for name in row.split(",") if int(since[2:]) <= minor]
     constants = [getattr(resources, name) for name in names]
     assert served == {(str(resource), resource.kind, resource.namespaced) for resource in constants}
