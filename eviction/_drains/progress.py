@@ -237,6 +237,8 @@ class DrainError(InformerError):
         result: The final state of all nodes, including those that were drained.
     """
 
+    __module__ = "eviction"  # the name in tracebacks
+
     def __init__(self, result: DrainResult) -> None:
         require_instance("result", result, DrainResult, "a DrainResult")
         lines = [str(node) for node in result.nodes.values() if not node.done]

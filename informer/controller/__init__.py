@@ -6,6 +6,7 @@ Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElecto
 from __future__ import annotations
 
 from eviction import Requeue
+from informer._core.public_names import publish_exceptions as _publish_exceptions
 from informer.controller._context import Context
 from informer.controller._controller import Controller
 from informer.controller._failures import RetryError, TerminalError
@@ -33,3 +34,5 @@ __all__ = [
     "WorkItem",
     "WorkQueue",
 ]
+
+_publish_exceptions(globals())

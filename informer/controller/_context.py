@@ -73,6 +73,9 @@ class Context:
         self._reconcile = run
         self._with_finalizer: KubeObject | None = None
 
+    def __repr__(self) -> str:
+        return f"Context({self.key!r})"
+
     @property
     def object(self) -> KubeObject:
         """The object being reconciled, as a `KubeObject` with all of its fields, even if the controller has a model.

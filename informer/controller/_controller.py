@@ -112,6 +112,9 @@ class Controller(Runner, Generic[M]):
             bypasses_changed=self._has_lost_finalizer,
         )
 
+    def __repr__(self) -> str:
+        return f"Controller({self.name!r})"
+
     # ------------------------------------------------------------------ public API
 
     def owns(self, *children: SharedInformer[Any]) -> Self:

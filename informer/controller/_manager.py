@@ -188,6 +188,9 @@ class Manager:
         self._body_cancelled = False
         self._was_run = False
 
+    def __repr__(self) -> str:
+        return f"Manager({self.name!r})"
+
     @cached_property
     def factory(self) -> InformerFactory:
         """The `InformerFactory` from which to get informers. It is available once the manager has been entered or started.

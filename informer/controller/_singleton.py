@@ -32,6 +32,9 @@ class Singleton:
     def __init__(self, runner: SingletonRunner) -> None:
         self._runner = runner
 
+    def __repr__(self) -> str:
+        return f"Singleton({self.name!r})"
+
     @property
     def name(self) -> str:
         """The singleton's name in logs and metrics. It is also the `key` of its `Context`."""

@@ -36,6 +36,8 @@ class DeadlockError(RuntimeError):
     Either all tasks are waiting with no timer or I/O to wake them, or an executor job has exceeded `job_limit`.
     """
 
+    __module__ = "informer.testing"  # the name in tracebacks
+
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """An asyncio event loop whose clock jumps to the next timer as soon as all tasks are waiting.

@@ -42,6 +42,8 @@ class StatusError(Exception):
         headers: The additional response headers.
     """
 
+    __module__ = "informer.testing"  # the name in tracebacks
+
     def __init__(
         self,
         code: int,

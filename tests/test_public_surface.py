@@ -1,0 +1,33 @@
+"""Only what the manual shows looks public. tests/docs/test_pages.py compares the names and members with the reference."""
+
+import importlib
+import pickle
+import pkgutil
+import re
+import traceback
+
+from tests.docs.pages import page
+from tests.docs.test_pages import reference
+
+
+def public_modules(name):
+    yield name
+    for child in pkgutil.iter_modules(getattr(importlib.import_module(name), "__path__", [])):
+        if not child.name.startswith("_"):
+            yield from public_modules(f"{name}.{child.name}")
+
+
+def test_only_documented_modules_have_no_underscore():
+    """When a module's path has no underscore, the API reference should show that module, and the reverse."""
+    shown = set(re.findall(r"From `(.*)`:", page("reference")))
+    without_a_table = {"informer.resources", "informer.testing.pytest_plugin"}
+    assert {*public_modules("informer"), *public_modules("eviction")} == shown | without_a_table
+
+
+def test_tracebacks_show_the_public_name_of_an_exception():
+    """When a traceback shows a public exception, it should give the name by which a program imports it."""
+    errors = {name: one for name, one, _ in reference() if isinstance(one, type) and issubclass(one, Exception)}
+    assert len(errors) > 20
+    for name, error in errors.items():
+        assert re.match(rf"{name}\b", traceback.format_exception_only(error.__new__(error))[0])
+        assert pickle.loads(pickle.dumps(error)) is error
