@@ -37,6 +37,7 @@ class EvictionMetrics:
     - `eviction_attempts_total{result}` counts eviction requests by `Outcome` or `RefusalKind`.
     - `eviction_throttled_total{reason}` counts the passes in which the throttle made a node wait.
     - `eviction_blocked_keys` and `eviction_oldest_block_seconds` are gauges, read from the throttle at each scrape.
+      They also count a key whose attempts raise, and a node whose pod `evict_node` has awaited for five minutes.
     - `eviction_request_seconds` is a histogram of request durations.
     - `eviction_resume_latency_seconds` is a histogram of the time from a PodDisruptionBudget allowing a disruption
       to the first pass in which the node is no longer blocked. With `evict_node`, pass the instance to `BudgetIndex`
@@ -47,7 +48,8 @@ class EvictionMetrics:
 
     Args:
         registry: The Prometheus registry in which to register the metrics.
-        throttle: The throttle whose keys the gauges describe. Its clock is used for the resume latency.
+        throttle: The throttle whose keys the gauges describe, besides any other that `evict_node` is given together with
+            these metrics. Its clock is used for the resume latency.
 
     Raises:
         ValueError: The registry already has an `EvictionMetrics`, or other metrics with these names.
@@ -112,6 +114,9 @@ class EvictionMetrics:
 
     def _include(self, drains: _Drains) -> None:
         self._families.gauges.include(drains)
+
+    def _include_throttle(self, throttle: EvictionThrottle) -> None:
+        self._families.gauges.include_throttle(throttle)
 
     def _count_timeout(self) -> None:
         self._families.timeouts.inc()
@@ -204,6 +209,7 @@ class _Gauges:
 
     def __init__(self) -> None:
         self._throttle: EvictionThrottle | None = None
+        self._other_throttles: WeakSet[EvictionThrottle] = WeakSet()
         self._drains: WeakSet[_Drains] = WeakSet()
         self._lock = threading.Lock()
 
@@ -222,11 +228,17 @@ class _Gauges:
         with self._lock:
             self._drains.add(drains)
 
+    def include_throttle(self, throttle: EvictionThrottle) -> None:
+        """Count the keys of a further throttle, such as that of another cluster, without keeping it alive."""
+        with self._lock:
+            self._other_throttles.add(throttle)
+
     def collect(self) -> Iterator[Any]:
         from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - keeps `import eviction` cheap
 
         with self._lock:
             samples = [drains.sample() for drains in self._drains]
+            other_throttles = list(self._other_throttles)
         nodes = GaugeMetricFamily(
             "eviction_nodes",
             "The number of nodes whose drain is unfinished, by state: draining, or failed if the drain has timed out or needs a person.",
@@ -242,23 +254,22 @@ class _Gauges:
         )
 
         # A shared throttle counts once. Equal keys in different throttles count separately, as in different clusters.
-        throttles = {self._throttle, *(sample.throttle for sample in samples)}
+        throttles = {self._throttle, *other_throttles, *(sample.throttle for sample in samples)}
         blocked = [
-            (throttle, denied)
+            (throttle, key, seconds)
             for throttle in throttles
             if throttle is not None
-            for denied in throttle.snapshot()
-            if denied.refusal is not None
+            for key, seconds in throttle._blocked_keys()
         ]
-        oldest = max((denied.blocked_for for _, denied in blocked), default=0.0)
-        keys = {(throttle, _whole(denied.key)) for throttle, denied in blocked}
+        oldest = max((seconds for _, _, seconds in blocked), default=0.0)
+        keys = {(throttle, _whole(key)) for throttle, key, _ in blocked}
         yield GaugeMetricFamily(
             "eviction_blocked_keys",
-            "The number of groups of pods (keys) that are waiting to retry a rejected eviction. For example, in a drain, all the pods that one PodDisruptionBudget blocks are one group.",
+            "The number of groups of pods (keys) that are waiting to retry a failed eviction, or for a pod that does not stop. For example, in a drain, all the pods that one PodDisruptionBudget blocks are one group.",
             value=len(keys),
         )
         yield GaugeMetricFamily(
             "eviction_oldest_block_seconds",
-            "The number of seconds since the first rejection of the eviction that has been blocked the longest.",
+            "The number of seconds for which the oldest of the keys in eviction_blocked_keys has been blocked.",
             value=oldest,
         )

@@ -39,11 +39,12 @@ class BudgetGate:
     _started_at: float = field(default=0.0, init=False)
 
     def observe(self, pods: list[PodRef]) -> None:
-        """Unregister the node if it has no pod left to evict, or release it if a blocked pod has finished."""
+        """Unregister a node that is due and has no pod to evict, or release the node if a blocked pod has finished."""
         if self._index is None:
             return
         if not pods:
-            self._index.forget(self._node)
+            if self._throttle.peek(self._node) is None:  # Otherwise another call may have the node's blocked pods.
+                self._index.forget(self._node)
             self.pass_on({})
         else:
             self._index._release_finished(self._node, pods)

@@ -61,7 +61,7 @@ class Deadline:
     _clock: Callable[[], float] = field(default=time.monotonic, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        if self._anchor is None and self._left:
+        if self._anchor is None and self._left is not None:
             raise TypeError("Deadline() does not take a timeout or a time; use Deadline.since(started_at, seconds)")
 
     @classmethod

@@ -7,7 +7,11 @@ UID, so it would count a StatefulSet's new pod of the same name as disrupted.
 1. `Departures.triage` sorts the pods of a call into those to evict, those to wait for, and replacements.
 2. `Departures.on_evicted` and `Departures.on_gone` record the responses to the evictions.
 3. `Departure.postpone` spaces out the lookups that show whether a leaving pod has stopped.
-4. A record that no call has needed for `PATIENCE_SECONDS` is dropped.
+4. A record that no call has needed for `PATIENCE_SECONDS` is dropped. What is known about a UID stays true, so such a
+   record is still used if it exists. A workload's record is not, because the node may have been back in service.
+
+A drain recognizes replacements by when its watch first shows them (`ReturningPods`). There is no watch here, so this
+module has to compare timestamps.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ from __future__ import annotations
 import math
 import threading
 from collections import OrderedDict
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, Generic, Literal, TypeAlias, TypeVar
 
 from attrs import define, field, frozen
@@ -27,6 +31,8 @@ PATIENCE_SECONDS: Final = 300.0
 
 _MIN_DELAY_SECONDS: Final = 1.0
 _MAX_DELAY_SECONDS: Final = 30.0
+_STILL_GIVEN_SECONDS: Final = 2 * _MAX_DELAY_SECONDS
+"""A leaving pod that no call has been given for this long has presumably disappeared from the caller's list."""
 _REPLACEMENT_SECONDS: Final = 30.0
 """The time between an eviction and that of a replacement on the same node, which might return again and again."""
 _EARLY_SECONDS: Final = 0.01
@@ -39,6 +45,7 @@ Presence: TypeAlias = Literal["may be running", "finished", "gone"]
 class Departure:
     """A pod that was evicted, was found gone, or was given as terminating. Times are on the throttle's clock."""
 
+    node: Hashable
     since: float
     presence: Presence = "may be running"
     evicted_at: float = -math.inf
@@ -78,13 +85,23 @@ class WorkloadEvictions:
         earlier_uids: The pods that were on the node at that time. Timestamps are whole seconds, so they alone could
             make one of these pods look new.
         latest_at: The time of the latest eviction, on the throttle's clock.
+        evicted_count: The number of pods that were evicted.
+        staying_uids: The replacements that may stay.
     """
 
     first_date: float
     earlier_uids: frozenset[str]
     latest_at: float
+    evicted_count: int = 0
+    staying_uids: set[str] = field(factory=set)
     used_at: float = 0.0
     is_logged: bool = False
+
+    def let_stay(self, uid: str) -> bool:
+        """Let a new pod stay unless each evicted pod already has its replacement. Return whether the pod stays."""
+        if len(self.staying_uids) < self.evicted_count:
+            self.staying_uids.add(uid)
+        return uid in self.staying_uids
 
     def delay(self, now: float) -> float:
         """Return the seconds until a replacement may be evicted, which are zero or less once it may."""
@@ -96,6 +113,7 @@ class Triage:
     """What one call of `evict_node` does with each of its pods. The pods keep their order.
 
     Attributes:
+        node: The node's key in the throttle.
         uids: The UIDs of all the pods.
         to_evict: The pods that need an eviction.
         repeats: Those of `to_evict` that were evicted long ago, and must be looked up first. An admission webhook can
@@ -105,6 +123,7 @@ class Triage:
         delayed: The other replacements, until their delay is over.
     """
 
+    node: Hashable
     uids: frozenset[str]
     to_evict: list[PodRef] = field(factory=list)
     repeats: dict[PodRef, Departure] = field(factory=dict)
@@ -131,9 +150,16 @@ class _Records(Generic[_R]):
     def __init__(self) -> None:
         self._records: OrderedDict[Hashable, _R] = OrderedDict()  # The least recently used record comes first.
 
+    def __iter__(self) -> Iterator[_R]:
+        return iter(self._records.values())
+
     def find(self, key: Hashable, now: float) -> _R | None:
         record = self._records.get(key)
         return None if record is None else self.put(key, record, now)
+
+    def drop_if_unused(self, key: Hashable, now: float) -> None:
+        if key in self._records and _is_unused(self._records[key], now):
+            del self._records[key]
 
     def put(self, key: Hashable, record: _R, now: float) -> _R:
         record.used_at = now
@@ -142,7 +168,7 @@ class _Records(Generic[_R]):
         return record
 
     def drop_unused(self, now: float) -> None:
-        while self._records and next(iter(self._records.values())).used_at < now - PATIENCE_SECONDS:
+        while self._records and _is_unused(next(iter(self)), now):
             self._records.popitem(last=False)
 
 
@@ -156,14 +182,21 @@ class Departures:
         self._lock = threading.Lock()
         self._pods: _Records[Departure] = _Records()
         self._workloads: _Records[WorkloadEvictions] = _Records()
+        self.has_logged_forbidden_lookup = False
+
+    def is_leaving(self, pod: PodRef, now: float) -> bool:
+        """Return whether an earlier call has evicted the pod, found it gone, or was given it as terminating."""
+        with self._lock:
+            return self._pods.find(_pod_key(pod), now) is not None
 
     def triage(self, node: Hashable, pods: Sequence[PodRef], now: float) -> Triage:
         """Decide what to do with each of a node's pods."""
-        triage = Triage(frozenset(pod.uid for pod in pods))
+        triage = Triage(node, frozenset(pod.uid for pod in pods))
         with self._lock:
             for pod in pods:
+                self._workloads.drop_if_unused(_workload_key(node, pod), now)
                 workload = self._workloads.find(_workload_key(node, pod), now)
-                departure = self._departure(pod, now) if pod.terminating else self._pods.find(_pod_key(pod), now)
+                departure = self._departure(node, pod, now) if pod.terminating else self._pods.find(_pod_key(pod), now)
                 if departure is not None:
                     _sort_leaving_pod(triage, pod, departure, now)
                 elif workload is not None and _is_running_replacement(pod, workload):
@@ -175,26 +208,44 @@ class Departures:
             self._workloads.drop_unused(now)
         return triage
 
-    def on_evicted(self, node: Hashable, pod: PodRef, triage: Triage, *, now: float, date: float | None) -> None:
+    def expect_call(self, node: Hashable, pods: Sequence[PodRef], due_at: float) -> None:
+        """Count the pods' workloads as needed until the next call is due, which can take long if the node is blocked."""
+        with self._lock:
+            for pod in pods:
+                self._workloads.find(_workload_key(node, pod), due_at)
+
+    def late_nodes(self, now: float) -> list[tuple[Hashable, float]]:
+        """Return the node of each pod that is late and is still being waited for, with the seconds waited so far."""
+        with self._lock:
+            awaited = [one for one in self._pods if not one.has_stopped and now - one.used_at <= _STILL_GIVEN_SECONDS]
+        return [(one.node, now - one.since) for one in awaited if one.is_late(one.used_at)]
+
+    def on_evicted(self, pod: PodRef, triage: Triage, *, now: float, date: float | None) -> None:
         """Record an accepted eviction. `date` is the API server's time, from the response's Date header."""
         with self._lock:
-            departure = triage.leaving[pod] = self._departure(pod, now)
+            departure = triage.leaving[pod] = self._departure(triage.node, pod, now)
             departure.evicted_at = now
             if pod.phase in FINISHED:
                 departure.presence = "finished"
             elif date is not None and origin_of(pod) is not None:
-                key = _workload_key(node, pod)
+                key = _workload_key(triage.node, pod)
                 workload = self._workloads.find(key, now) or WorkloadEvictions(date, triage.uids, now)
                 self._workloads.put(key, workload, now).latest_at = now
+                if pod not in triage.repeats:
+                    workload.evicted_count += 1
 
     def on_gone(self, pod: PodRef, triage: Triage, *, now: float) -> None:
         """Record that an eviction has found its pod gone."""
         with self._lock:
-            departure = triage.leaving[pod] = self._departure(pod, now)
+            departure = triage.leaving[pod] = self._departure(triage.node, pod, now)
             departure.presence = "gone"
 
-    def _departure(self, pod: PodRef, now: float) -> Departure:
-        return self._pods.find(_pod_key(pod), now) or self._pods.put(_pod_key(pod), Departure(since=now), now)
+    def _departure(self, node: Hashable, pod: PodRef, now: float) -> Departure:
+        return self._pods.find(_pod_key(pod), now) or self._pods.put(_pod_key(pod), Departure(node, since=now), now)
+
+
+def _is_unused(record: Departure | WorkloadEvictions, now: float) -> bool:
+    return record.used_at < now - PATIENCE_SECONDS
 
 
 def _sort_leaving_pod(triage: Triage, pod: PodRef, departure: Departure, now: float) -> None:
@@ -210,7 +261,10 @@ def _sort_leaving_pod(triage: Triage, pod: PodRef, departure: Departure, now: fl
 def _sort_replacement(triage: Triage, pod: PodRef, workload: WorkloadEvictions, now: float) -> None:
     origin = origin_of(pod)
     if origin is not None and origin.tolerates_cordon:
-        triage.staying[pod] = workload
+        if workload.let_stay(pod.uid):
+            triage.staying[pod] = workload
+        else:
+            triage.to_evict.append(pod)  # The workload has grown, so this pod replaces none.
     elif workload.delay(now) > _EARLY_SECONDS:
         triage.delayed[pod] = workload
     else:

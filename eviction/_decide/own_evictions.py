@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator
 from typing import Final, TypeVar
 
 from eviction._decide.pods import PodRef
@@ -33,13 +33,20 @@ def refusals_of(evict: Callable[[_K], Iterable[Refusal]], key: _K) -> Iterator[R
         raise TypeError(
             f"evict must yield its refusals or return them as a list, which may be empty, not {type(result).__name__}"
         )
-    for refusal in result:
+    for refusal in _without_return_value(result):
         if not isinstance(refusal, Refusal):
             raise TypeError(
                 f"evict must yield Refusal objects, not {type(refusal).__name__};"
                 " for an exception, yield classify_refusal(error, pod)"
             )
         yield refusal
+
+
+def _without_return_value(items: Iterable[object]) -> Iterator[object]:
+    if not isinstance(items, Generator):
+        yield from items
+    elif (yield from items):
+        raise TypeError("evict is a generator, so the value that it returns would be lost; yield each refusal instead")
 
 
 def pods_blocked_by_budgets(refusals: Iterable[Refusal]) -> Iterator[PodRef]:

@@ -89,6 +89,7 @@ class PodRef:
     phase: str = field(default="", eq=False, repr=False)
     ready: bool | None = field(default=None, eq=False, repr=False)
     _origin: Origin | None = field(default=None, eq=False, repr=False, alias="_origin")
+    _has_zero_grace: bool = field(default=False, eq=False, repr=False, alias="_has_zero_grace")
 
     @namespace.validator
     def _one_namespace(self, _: object, value: object) -> None:
@@ -123,15 +124,17 @@ class PodRef:
                     " pass the pod as the API server returned it"
                 )
         status = read(pod, "status")
+        phase = as_string(read(status, "phase"))
         return cls(
             name=name,
             namespace=namespace,
             uid=uid,
             terminating=none_if_missing(read(pod, "metadata", "deletionTimestamp")) not in (None, ""),
             labels=_labels(pod),
-            phase=as_string(read(status, "phase")),
+            phase=phase,
             ready=None if status is None or lacks(status, "conditions") else _ready(status),
             _origin=_read_origin(pod),
+            _has_zero_grace=phase not in FINISHED and read(pod, "spec", "terminationGracePeriodSeconds") == 0,
         )
 
     @property
@@ -239,6 +242,17 @@ def is_daemon(pod: PodLike) -> bool:
     return "DaemonSet" in (as_string(kind), str(kind)) and not _finished(pod)
 
 
+def tolerates_cordon(pod: PodLike) -> bool:
+    """Return whether the scheduler may place the pod on a cordoned node."""
+    tolerations = read(pod, "spec", "tolerations")
+    return isinstance(tolerations, Sequence) and any(map(_matches_cordon, tolerations))
+
+
+def node_of(pod: PodLike) -> str:
+    """Return the pod's `spec.nodeName`, or an empty string if it is unknown, as for a `PodRef`."""
+    return as_string(read(unwrap(pod), "spec", "nodeName"))
+
+
 def losses(pod: PodLike, *, force: bool, delete_emptydir_data: bool) -> Iterator[tuple[str, str]]:
     """Yield each way in which evicting the pod would cause a permanent loss that the arguments do not allow.
 
@@ -269,11 +283,10 @@ def _read_origin(pod: PodLike) -> Origin | None:
     created_at = _unix_time(read(pod, "metadata", "creationTimestamp"))
     if controller is None or created_at is None:
         return None
-    tolerations = read(pod, "spec", "tolerations")
     return Origin(
         controller=(as_string(read(controller, "kind")), as_string(read(controller, "name"))),
         created_at=created_at,
-        tolerates_cordon=isinstance(tolerations, Sequence) and any(map(_matches_cordon, tolerations)),
+        tolerates_cordon=tolerates_cordon(pod),
     )
 
 

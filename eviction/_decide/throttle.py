@@ -365,8 +365,8 @@ class EvictionThrottle:
             the key's delay. The throttle does no I/O, so `DONE` does not mean that the pods have stopped.
 
         Raises:
-            TypeError: `evict` is asynchronous, or produces something other than refusals. With an asynchronous client,
-                use `evict_node` or `acquire`.
+            TypeError: `evict` is asynchronous, produces something other than refusals, or is a generator that
+                returns its refusals. With an asynchronous client, use `evict_node` or `acquire`.
             ValueError: `budgets` is given, and a PDB's refusal does not know its pod.
         """
         require_blocking(evict)
@@ -519,6 +519,12 @@ class EvictionThrottle:
             now = self._now()
             denied = [self._waiting(entry, now) for entry in self._entries.values()]
         return sorted((entry for entry in denied if entry is not None), key=lambda entry: str(entry.key))
+
+    def _blocked_keys(self) -> list[tuple[Hashable, float]]:
+        """Return each key that is stuck, with the seconds since it got stuck. A key can appear several times."""
+        # An attempt that raises an exception blocks its key without a refusal.
+        waiting = [denied for denied in self.snapshot() if denied.refusal is not None or denied.blocked_for > 0]
+        return [(denied.key, denied.blocked_for) for denied in waiting] + self._departures.late_nodes(self.now())
 
     def _histories_for_call(self, key: Hashable) -> NodeHistories:
         """Record that the key is still being drained, and return the histories of all keys."""

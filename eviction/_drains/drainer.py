@@ -46,7 +46,7 @@ from eviction._drains.objects import (
     last_state,
     require_node_name,
 )
-from eviction._drains.progress import NO_SUCH_NODE, NodeProgress, drained, not_detached, timed_out
+from eviction._drains.progress import NO_SUCH_NODE, NodeProgress, drained, has_leftovers, not_detached, timed_out
 from eviction._drains.send.evictor import Evictor
 from eviction._drains.send.reader import NodeReader
 from eviction._drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
@@ -85,7 +85,6 @@ class _NodeDrain:
         reader: Reads the node and its pods from the API server.
         lock: Held while a step runs, so that concurrent steps for the same node run one after another.
         was_woken: Whether `wake` has been called for the node since its last step began.
-        has_warned: Whether the warning about what remains on the drained node has been logged.
         is_failed: Whether the last step that could tell reported the node as failed.
         began_in_time: Whether a step of this drain has begun before its deadline.
         message: The `NodeProgress.message` of the last step. Empty until the first step has ended.
@@ -96,7 +95,6 @@ class _NodeDrain:
     reader: NodeReader
     lock: asyncio.Lock = field(factory=asyncio.Lock)
     was_woken: bool = False
-    has_warned: bool = False
     is_failed: bool = False
     began_in_time: bool = False
     message: str = ""
@@ -133,8 +131,8 @@ class Drainer:
             such a pod fails the node's drain, and no further pod on that node is evicted.
         pod_selector: A label selector, such as `app=web`. Only the pods that match it are evicted and waited for.
         grace_period: The termination grace period in seconds for every evicted pod. By default, each pod gets its own
-            `terminationGracePeriodSeconds`. 0 is treated as 1, because 0 would force-delete the pod. A pod that is
-            already terminating keeps its original grace period on the kubelet (kubernetes#83916).
+            `terminationGracePeriodSeconds`. In both cases 0 is treated as 1, because 0 would force-delete the pod. A
+            pod that is already terminating keeps its original grace period on the kubelet (kubernetes#83916).
         last: A label selector for pods that are evicted only after all ordinary pods on their node are gone, such as a
             storage plugin. Ordinary pods are those that neither this selector nor `critical_last` holds back.
         critical_last: Evict pods of the priority classes `system-node-critical` and `system-cluster-critical` after the
@@ -152,16 +150,17 @@ class Drainer:
         volume_timeout: Accept volumes that are still attached after this time, in seconds or as a timedelta, or when
             the deadline expires. The node then counts as drained, and `NodeProgress.volumes` names them. If you omit this
             argument, such a volume fails the node when the deadline expires, or after 120 s if there is none. None or 0
-            means no limit, and accepts no volume.
+            means no limit, and accepts no volume. However, if no volume is accepted and there is no deadline, an
+            unreachable node with a volume fails at once, because its kubelet cannot release the volume.
         strict: Also fail a node that has pods in `NodeProgress.left`, or pods or volumes that
             `skip_wait_for_delete_timeout` or `volume_timeout` would accept, or whose VolumeAttachments the caller may
             not list. Use this before you switch a machine off.
         disable_eviction: Delete the pods instead of evicting them. This bypasses their PDBs, and requires permission to
             `delete` pods.
         skip_wait_for_delete_timeout: Accept a pod that is still terminating this long after its grace period has ended,
-            in seconds or as a timedelta, and name it in `NodeProgress.skipped`, or in `unconfirmed` if its node is
-            unreachable. With None or 0, the drain keeps waiting, but an unreachable node fails after the grace period
-            unless there is a deadline.
+            in seconds or as a timedelta. Such a pod is named in `NodeProgress.unconfirmed` if its node is unreachable,
+            and otherwise in `skipped`. With None or 0, the drain keeps waiting, but an unreachable node fails after
+            the grace period unless there is a deadline.
         request_timeout: The time limit for each request other than a watch, in seconds or as a timedelta. A request
             that times out is retried. None or 0 selects the library's default limits. It does not apply to the
             permission checks and lists that precede a watch.
@@ -242,6 +241,8 @@ class Drainer:
         self._replicas = ReplicaTracker()
         self._ranks = itertools.count()
         self._drains: dict[str, _NodeDrain] = {}
+        self._logged_leftovers: dict[str, str] = {}  # by node; each further step for a drained node is a new drain
+        self._timed_out_nodes: set[str] = set()
         self._is_closed = False
         lifetime = factory._lifetime
         self._tally = DrainTally(metrics, self._now, lambda: self._is_closed or lifetime.ended, throttle)
@@ -336,7 +337,7 @@ class Drainer:
             node: The name of the node.
         """
         self._end(node)
-        self._returning_pods.forget(node)
+        self._forget_earlier_drains(node)
 
     async def close(self) -> None:
         """Give up all drains, and remove the `Drainer`'s event handlers and their tasks from the factory.
@@ -383,6 +384,9 @@ class Drainer:
 
     def _begin(self, node: str) -> _NodeDrain:
         now = self._now()
+        if not self._node_watch.is_live and node not in self._cordoned_by_caller:
+            # Without the watch, nothing shows whether a node was back in service after its last drain.
+            self._returning_pods.expire(now - _ABANDONED_SECONDS)
         state = NodeState(node, self._options, next(self._ranks), now, self._returning_pods, self._replicas)
         volumes = None if self._attachment_finder is None else NodeVolumes(self._attachment_finder, now)
         reader = NodeReader(self._client, self._before_cordon, state, volumes, self._cordoned_by_caller.get(node))
@@ -407,7 +411,13 @@ class Drainer:
             return
         # A timeout that has a requeue is provisional, because the node may turn out to have been drained in time.
         is_provisional = progress.timed_out and progress.requeue != Requeue.DONE
-        self._tally.record(evolve(progress, timed_out=False) if is_provisional else progress)
+        # If steps are so rare that the drain is forgotten between them, each would count the same timeout again.
+        is_counted = progress.node in self._timed_out_nodes and not drain.began_in_time
+        if is_provisional or is_counted:
+            progress = evolve(progress, timed_out=False)
+        elif progress.timed_out:
+            self._timed_out_nodes.add(progress.node)
+        self._tally.record(progress)
 
     def _log_if_changed(self, drain: _NodeDrain, progress: NodeProgress) -> None:
         # Each further step for a drained or missing node begins a new drain that ends at once, which is not a change.
@@ -431,6 +441,12 @@ class Drainer:
         # `drain` checks its finished nodes for new pods, and needs the record to recognize a replacement among them.
         if node not in self._cordoned_by_caller:
             self._returning_pods.forget_if_unused(node)
+
+    def _forget_earlier_drains(self, node: str) -> None:
+        """Drop the records that outlive a node's drain, because the node is back in service, gone or given up."""
+        self._returning_pods.forget(node)
+        self._logged_leftovers.pop(node, None)
+        self._timed_out_nodes.discard(node)
 
     def _release(self, drain: _NodeDrain) -> None:
         self._evictor.forget(drain.state)
@@ -588,10 +604,14 @@ class Drainer:
         return (drain.reader.emptied_at or now) + REPLACEMENT_CREATED_SECONDS - now
 
     def _report_drained(self, drain: _NodeDrain, progress: NodeProgress, deadline: Deadline) -> NodeProgress:
-        progress = drained(progress, strict=self._options.strict, warn=not drain.has_warned)
+        name = drain.state.name
+        leftovers = progress.message
+        is_logged = self._logged_leftovers.pop(name, None) == leftovers
+        progress = drained(progress, strict=self._options.strict, warn=not is_logged)
         if progress.failed:
             return progress if deadline.expired else _keep_checking(progress, deadline)
-        drain.has_warned = True
+        if has_leftovers(progress):
+            self._logged_leftovers[name] = leftovers
         # If volumes are still attached, keep the state. Otherwise the next step would wait for them all over again.
         if drain.reader.detached:
             self._end(drain.state.name)
@@ -635,7 +655,7 @@ class Drainer:
         # The informer selects cordoned nodes, so a node is removed from it when it is deleted or uncordoned.
         removed = isinstance(change, Removed)
         if removed:
-            self._returning_pods.forget(name)
+            self._forget_earlier_drains(name)
 
         drain = self._drains.get(name)
         if drain is None:

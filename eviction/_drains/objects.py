@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias, TypedDict, TypeVar
 import msgspec
 from attrs import frozen
 
-from eviction._decide.pods import FINISHED, PodRef
+from eviction._decide.pods import FINISHED, PodRef, tolerates_cordon
 from informer._core.changes import Added, Change, Removed, Updated
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
@@ -31,7 +31,6 @@ ClaimKey: TypeAlias = tuple[str, str]
 """The namespace and name of a PersistentVolumeClaim."""
 
 _CRITICAL_PRIORITY_CLASSES: Final = ("system-cluster-critical", "system-node-critical")
-_CORDON_TAINT: Final = "node.kubernetes.io/unschedulable"
 _NODE_NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
 
 _Annotations = TypedDict("_Annotations", {"kubernetes.io/config.mirror": str}, total=False)
@@ -93,13 +92,6 @@ class _Toleration(_Fields, frozen=True):
     operator: str = ""
     value: str = ""
     effect: str = ""
-
-    @property
-    def matches_cordon(self) -> bool:
-        """Whether this toleration matches the taint of a cordoned node. An empty key or effect matches any taint."""
-        if self.key not in ("", _CORDON_TAINT) or self.effect not in ("", "NoSchedule"):
-            return False
-        return self.operator == "Exists" or not self.value  # the taint has no value
 
 
 class _ClaimReference(_Fields, frozen=True):
@@ -173,6 +165,7 @@ class Pod(_Fields, frozen=True):
             labels=meta.labels or {},
             phase=self.status.phase,
             ready=None if ready is None else ready == "True",
+            _has_zero_grace=self.spec.termination_grace_period_seconds == 0,
         )
 
     @property
@@ -221,7 +214,7 @@ class Pod(_Fields, frozen=True):
     @property
     def tolerates_cordon(self) -> bool:
         """Whether the scheduler may place the pod on a cordoned node."""
-        return any(toleration.matches_cordon for toleration in self.spec.tolerations or ())
+        return tolerates_cordon(self)
 
 
 class _NodeMetadata(_Fields, frozen=True):

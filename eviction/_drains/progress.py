@@ -179,6 +179,11 @@ def with_blocks(progress: NodeProgress, blocks: Mapping[str, Block]) -> NodeProg
     return evolve(progress, blocked=blocked, reasons={pod: block.reason for pod, block in blocks.items()})
 
 
+def has_leftovers(progress: NodeProgress) -> bool:
+    """Return whether pods or volumes remain on a drained node, or may remain."""
+    return any((progress.unconfirmed, progress.skipped, progress.left, progress.volumes, progress.problem))
+
+
 def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeProgress:
     """Return the final report for a node that has nothing left to wait for.
 
@@ -186,8 +191,7 @@ def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeP
     the node instead.
     """
     progress = evolve(progress, done=True, failed=False, detaching=False, requeue=Requeue.DONE)
-    leftovers = (progress.unconfirmed, progress.skipped, progress.left, progress.volumes, progress.problem)
-    if not any(leftovers):
+    if not has_leftovers(progress):
         return progress
     if strict:
         problem = _join(_NOT_SAFE, progress.problem)

@@ -51,7 +51,7 @@ _MAX_REPEATS: Final = 3
 _FINAL_CHECK_ATTEMPTS: Final = 4
 """How often a strict drain tries to check a drained node for new pods."""
 _LAST_CHECK_SECONDS: Final = 2.0
-"""How long a drain may run past its timeout, to check that its drained nodes are still cordoned."""
+"""How long a drain may run past its timeout, to check its drained nodes for the last time."""
 _CORDON_RETRY_SECONDS: Final = 15.0
 """How long a failing cordon is retried while the API server is otherwise working. All other nodes wait for it."""
 
@@ -73,6 +73,35 @@ class AwaitedOnCordon:
     def __call__(self, node: str) -> Awaitable[object]:
         """Start the call for one node."""
         return self.function(node)
+
+
+@define
+class _Recheck:
+    """Reads a node again after it was drained. `node` is None until the Node has been read."""
+
+    _client: Client
+    _state: NodeState
+    _drained_uid: str
+    node: Node | None = None
+
+    async def read(self, *, with_pods: bool = True) -> None:
+        """Read the Node, and list its pods if it is still the cordoned machine that was drained."""
+        node, server_time = await requests.read_node(self._client, self._state.name)
+        self.node = node
+        if not node.spec.unschedulable:
+            return  # someone has put the node back into service, so it must not be drained again
+        if node.metadata.uid != self._drained_uid:
+            return  # the drained machine has been replaced
+        if with_pods:
+            listed = await requests.list_pods(self._client, self._state.name)
+            # The state is used for a single list, so its clock can start at 0.
+            self._state.on_list(node, listed, 0.0, server_ahead_seconds=server_time)
+
+    def new_pods(self, report: NodeProgress) -> set[str]:
+        """Return the listed pods that have to leave and that the node's report does not mention."""
+        state = self._state
+        present = {pod.ref.key for pod in state.pending() + state.leaving(0.0)} | state.unreadable.keys()
+        return present - {*report.left, *report.unconfirmed, *report.skipped}
 
 
 @define
@@ -220,11 +249,11 @@ class DrainRun:
         for _ in range(_MAX_REPEATS):
             to_drain = await self._nodes_with_new_pods(finished_early())
             if self.deadline.expired and not to_drain:
-                break  # a node that was drained in time does not fail because another node has used up the timeout
+                break  # another node has used up the timeout, which alone does not fail a node that was drained in time
             if not to_drain:
                 return
             await run_all(map(drain_one, to_drain))
-        await run_all(map(self._check_cordon, finished_early()))
+        await run_all(map(self._check_last_time, finished_early()))
 
     async def _drain_when_slot_is_free(self, drainer: Drainer, name: str, node_slots: asyncio.Semaphore) -> None:
         evicted_before = self.latest[name].evicted if name in self.latest else ()
@@ -281,38 +310,38 @@ class DrainRun:
         """
         if self.deadline.expired:
             return False
-        state = NodeState(name, self.options)
-        report = self.latest[name]
-        now = 0.0  # this state is used for a single list, so its clock can start anywhere
-        node: Node | None = None
-
-        async def read() -> None:
-            nonlocal node
-            node, server_time = await requests.read_node(self.client, name)
-            if not node.spec.unschedulable:
-                return  # someone has put the node back into service, so it must not be drained again
-            if node.metadata.uid != self._uids[name]:
-                return  # the drained machine has been replaced
-            listed = await requests.list_pods(self.client, name)
-            state.on_list(node, listed, now, server_ahead_seconds=server_time - now)
-
+        recheck = _Recheck(self.client, NodeState(name, self.options), self._uids[name])
         if not self.options.strict:
-            await self._attempt(read)
-        elif error := await self._attempt_final_check(name, read):
-            await self._report(drained(evolve(report, problem=f"not checked for new pods: {error}"), strict=True))
-        if node is not None:
-            await self._fail_if_uncordoned(name, node)
-        present = {pod.ref.key for pod in state.pending() + state.leaving(now)} | state.unreadable.keys()
-        return not present <= {*report.left, *report.unconfirmed, *report.skipped}
+            await self._attempt(recheck.read)
+        elif error := await self._attempt_final_check(name, recheck.read):
+            await self._fail_strictly(name, f"not checked for new pods: {error}")
+        if recheck.node is not None:
+            await self._fail_if_uncordoned(name, recheck.node)
+        return bool(recheck.new_pods(self.latest[name]))
 
-    async def _check_cordon(self, name: str) -> None:
-        """Fail a drained node if it has been uncordoned. If the node cannot be read quickly, its report stands."""
+    async def _check_last_time(self, name: str) -> None:
+        """Fail a drained node if it has been uncordoned. There is no time left to evict a new pod.
+
+        A strict drain also fails a node that has a new pod, or that cannot be read quickly.
+        """
+        recheck = _Recheck(self.client, NodeState(name, self.options), self._uids[name])
+        problem = ""
         try:
             async with asyncio.timeout(_LAST_CHECK_SECONDS), self._request_slots:
-                node, _ = await requests.read_node(self.client, name)
-        except (ApiError, TimeoutError):
-            return
-        await self._fail_if_uncordoned(name, node)
+                await recheck.read(with_pods=self.options.strict)
+        except TimeoutError:
+            problem = f"not checked for new pods: no answer within {_LAST_CHECK_SECONDS:g} s"
+        except ApiError as error:
+            problem = "" if is_gone(error, name) else f"not checked for new pods: {error}"
+        if new_pods := recheck.new_pods(self.latest[name]):
+            problem = f"new pods arrived after the node was drained, such as {min(new_pods)}"
+        if problem and self.options.strict:
+            await self._fail_strictly(name, problem)
+        if recheck.node is not None:
+            await self._fail_if_uncordoned(name, recheck.node)
+
+    async def _fail_strictly(self, name: str, problem: str) -> None:
+        await self._report(drained(evolve(self.latest[name], problem=problem), strict=True))
 
     async def _fail_if_uncordoned(self, name: str, node: Node) -> None:
         if node.spec.unschedulable:

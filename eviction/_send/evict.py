@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import inspect
 from collections.abc import Hashable, Iterable, Mapping
 from datetime import timedelta
 from types import MappingProxyType
@@ -16,7 +17,7 @@ from eviction._decide.budget_index import BudgetIndex
 from eviction._decide.deadline import Deadline
 from eviction._decide.history import NodeHistory
 from eviction._decide.messages import about_node, describe_blocked, describe_pods
-from eviction._decide.pods import PodLike, PodRef, pods_to_evict
+from eviction._decide.pods import PodLike, PodRef, node_of, pods_to_evict
 from eviction._decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction._decide.requeue import Requeue
 from eviction._decide.seconds import at_least
@@ -138,8 +139,8 @@ async def evict(
             updates of a PodDisruptionBudget.
         dry_run: Ask whether the eviction would be allowed, without evicting the pod or using up an allowed
             disruption.
-        grace_period: The termination grace period in seconds. The default is the pod's own. Unlike in `drain`, 0
-            force-deletes the pod, without waiting for its containers to stop.
+        grace_period: The termination grace period in seconds. The default is the pod's own, but at least 1. Unlike in
+            `drain`, 0 force-deletes the pod, without waiting for its containers to stop.
 
     Returns:
         The outcome. A rejection is returned rather than raised. A timeout or a broken connection is returned as a
@@ -200,11 +201,13 @@ async def evict_node(
 
     A pod is evicted once. It gets another eviction only after five minutes, and only if a lookup does not find it gone.
     A *replacement* is a pod that the same controller has created on the node since an eviction. If it tolerates the
-    cordon, it stays, as in `drain`. Any other replacement is evicted 30 s after the previous eviction. The throttle
-    keeps these records until no call has needed them for five minutes.
+    cordon, it stays, as in `drain`, but only one stays for each evicted pod. A replacement that does not tolerate the
+    cordon is evicted 30 s after the previous eviction. The throttle keeps these records until no call has needed them
+    for five minutes. A later call begins a new drain, in which no existing pod counts as a replacement.
 
     This does not cordon the node. After the deadline no request is sent, and requests that are in flight when it expires
-    are cancelled. The caller decides what happens to the node then.
+    are cancelled. With a deadline the requeue is never `Requeue.DONE`, so stop calling once the node has no pods left,
+    and decide what happens to the node once `deadline.expired` is true.
 
     If an overloaded API server responds with a 429 or a Retry-After, no further request is started for any node of the
     throttle until that pause is over. The remaining pods are reported with the kind `RefusalKind.OVERLOADED`. The next
@@ -224,21 +227,22 @@ async def evict_node(
         node: The node's key in the throttle. Use `(name, uid)` if a node can be recreated under the same name.
         pods: The node's pods. Pod objects go through `pods_to_evict`, so DaemonSet pods and static pods stay. A `PodRef`
             is evicted as it is, so pass the result of `pods_to_evict(pods, force=True)`, for example, to allow a loss.
+            Do not reuse an iterator, such as a `filter`, because the node would look empty in the second call.
         throttle: The throttle. Pass the same instance to every call for one cluster, and another for each other cluster.
         deadline: The time by which the drain must finish. By default there is none.
         budgets: An index of PodDisruptionBudgets. With it, evictions that would be rejected are skipped, and the
             node is released as soon as a budget allows a disruption again.
         concurrency: The maximum number of concurrent requests.
         metrics: The metrics in which to record the attempts.
-        grace_period: The termination grace period in seconds. The default is each pod's own. Unlike in `drain`, 0
-            force-deletes the pod, without waiting for its containers to stop.
+        grace_period: The termination grace period in seconds. The default is each pod's own, but at least 1. Unlike in
+            `drain`, 0 force-deletes the pod, without waiting for its containers to stop.
 
     Returns:
         The result for each pod, and when to call this function again.
 
     Raises:
-        ValueError: `pods_to_evict` refuses a pod, `concurrency` is less than one, or the grace period is negative. No
-            request was sent.
+        ValueError: `pods_to_evict` refuses a pod, the pod objects are on several nodes, `pods` is an exhausted
+            generator, `concurrency` is less than one, or the grace period is negative. No request was sent.
         TypeError: `api_client` is not a supported client.
     """
     from eviction._send import request  # noqa: PLC0415 - keeps `import eviction` cheap
@@ -254,19 +258,27 @@ async def evict_node(
     _require_grace_period(grace_period)
     client = request.client_of(api_client)
     deadline = Deadline() if deadline is None else deadline
-    refs = _select(pods)
+    budget_gate = BudgetGate(budgets, throttle, node)
+    try:
+        refs = _select(pods, throttle)
+    except ValueError:
+        budget_gate.pass_on({})
+        raise
+    if metrics is not None:
+        metrics._include_throttle(throttle)
     histories = throttle._histories_for_call(node)
     departures = throttle._departures
     triage = departures.triage(node, refs, throttle.now())
-    leaving = LeavingPods(client, node, departures, triage, deadline, throttle.now)
-    budget_gate = BudgetGate(budgets, throttle, node)
+    leaving = LeavingPods(client, departures, triage, deadline, throttle.now)
 
     def finish(requeue: Requeue, results: Mapping[PodRef, EvictResult], denied: Denied | None = None) -> NodeResult:
         notes = leaving.notes()
         if deadline.expired and (remaining := triage.remaining()):
             notes.append(f"time is up; {describe_pods('remaining', remaining)}")
         in_order = tuple(results[pod] for pod in refs if pod in results)
-        return NodeResult(node, deadline.clamp(requeue), in_order, denied, _notes=tuple(notes))
+        requeue = deadline.clamp(requeue)
+        departures.expect_call(node, refs, throttle.now() + (requeue.delay or 0.0))
+        return NodeResult(node, requeue, in_order, denied, _notes=tuple(notes))
 
     if deadline.expired:
         budget_gate.pass_on({})
@@ -310,9 +322,17 @@ async def evict_node(
     return finish(requeue, _untried_results(triage) | tried)
 
 
-def _select(pods: Iterable[PodLike]) -> list[PodRef]:
+def _select(pods: Iterable[PodLike], throttle: EvictionThrottle) -> list[PodRef]:
     """Return the pods that have to leave, sorted and each only once. A `PodRef` is the caller's own choice."""
+    if inspect.isgenerator(pods) and inspect.getgeneratorstate(pods) == inspect.GEN_CLOSED:
+        raise ValueError("pods is an exhausted generator, so the node would look empty; pass a list")
     given = list(pods)
+    _require_one_node(given)
+    # A webhook that handles an eviction itself can remove the pod's owner, which must not make the pod require `force`.
+    now = throttle.now()
+    for position, ref in enumerate(map(PodRef.of, given)):
+        if throttle._departures.is_leaving(ref, now):
+            given[position] = ref
     try:
         selected = pods_to_evict(pod for pod in given if not isinstance(pod, PodRef))
     except ValueError as error:
@@ -324,6 +344,15 @@ def _select(pods: Iterable[PodLike]) -> list[PodRef]:
     # If a pod is given twice, then its terminating state is the newer one.
     by_identity = {(pod.namespace, pod.name, pod.uid): pod for pod in sorted(selected, key=lambda pod: pod.terminating)}
     return [by_identity[identity] for identity in sorted(by_identity)]
+
+
+def _require_one_node(pods: list[PodLike]) -> None:
+    nodes = sorted(set(map(node_of, pods)) - {""})
+    if len(nodes) > 1:
+        raise ValueError(
+            f"evict_node() takes the pods of one node, but these are on {len(nodes)} nodes, such as {nodes[0]} and"
+            f" {nodes[1]}; select them by spec.nodeName"
+        )
 
 
 def _untried_results(triage: Triage) -> dict[PodRef, EvictResult]:

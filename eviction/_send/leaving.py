@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from attrs import define, field
@@ -29,7 +29,6 @@ class LeavingPods:
     """The pods of one call, as `Departures.triage` has sorted them. `_now` is the throttle's clock."""
 
     _client: Any
-    _node: Hashable
     _departures: Departures
     triage: Triage
     _deadline: Deadline
@@ -56,7 +55,7 @@ class LeavingPods:
         if is_gone:
             self._departures.on_gone(pod, self.triage, now=self._now())
         else:
-            self._departures.on_evicted(self._node, pod, self.triage, now=self._now(), date=date)
+            self._departures.on_evicted(pod, self.triage, now=self._now(), date=date)
 
     async def wait(self, *, may_ask: bool) -> Requeue:
         """Return the requeue of a node that is not blocked. One pod that is still there spares the other lookups."""
@@ -84,7 +83,7 @@ class LeavingPods:
                 continue
             notes.append(describe_pods(cause, records))
             if not all(record.is_logged for record in records.values()):
-                request.warn(self._client, "%s", about_node(self._node, notes[-1]))
+                request.warn(self._client, "%s", about_node(self.triage.node, notes[-1]))
             for record in records.values():
                 record.is_logged = True
         return notes
@@ -97,6 +96,12 @@ class LeavingPods:
         limit = _LOOKUP_SECONDS if left is None else min(left, _LOOKUP_SECONDS)
         if limit == 0:
             return
-        presence = await request.look_up(self._client, pod, limit)
+        presence = await request.look_up(self._client, pod, limit, on_forbidden=self._warn_of_forbidden_lookup)
         if not departure.has_stopped:  # A concurrent call may have learned more in the meantime.
             departure.presence = presence
+
+    def _warn_of_forbidden_lookup(self) -> None:
+        if not self._departures.has_logged_forbidden_lookup:
+            self._departures.has_logged_forbidden_lookup = True
+            text = "cannot see whether evicted pods have stopped; grant the RBAC permission to list pods"
+            request.warn(self._client, "%s", about_node(self.triage.node, text))

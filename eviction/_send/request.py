@@ -112,15 +112,17 @@ async def delete_pod(
     return await _refusal_of(send, limit)
 
 
-async def look_up(api: Any, pod: PodRef, limit: float) -> Presence:
+async def look_up(api: Any, pod: PodRef, limit: float, *, on_forbidden: Callable[[], object]) -> Presence:
     """Ask the API server whether a pod is gone or has finished. Without proof within `limit` seconds, it may be running.
 
-    This lists the pod by name, because the roles of a drain allow `list`, but not `get`.
+    This lists the pod by name, because the roles of a drain allow `list`, but not `get`. A 403 calls `on_forbidden`.
     """
     path, query = _path(pod).rpartition("/")[0], {"fieldSelector": f"metadata.name={pod.name}"}
     try:
         async with time_limit(limit):
             reply = await exchange(api, "GET", path, timeout=limit, query=query)
+        if reply.status == 403:
+            on_forbidden()
         found = json.loads(reply.content or b"")
         if reply.status != 200 or found["kind"] != "PodList":
             return "may be running"
@@ -143,6 +145,8 @@ def _path(pod: PodRef) -> str:
 
 
 def _delete_options(pod: PodRef, grace_period: int | None) -> dict[str, Any]:
+    if grace_period is None and pod._has_zero_grace:
+        grace_period = 1  # With 0, the API server would remove the pod without waiting for the kubelet to stop it.
     return {"preconditions": {"uid": pod.uid}} | ({} if grace_period is None else {"gracePeriodSeconds": grace_period})
 
 

@@ -194,7 +194,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_duration,
         metavar="TIME",
         help="count a node as drained if its volumes are still attached after this time. 0 waits without a limit. By "
-        "default, such a volume fails the node when --timeout expires, or after 2m if there is no --timeout",
+        "default, such a volume fails the node when --timeout expires, or after 2m if there is no --timeout. "
+        "Without --timeout, an unreachable node with a volume fails at once, even with 0",
     )
     add(
         "-o",

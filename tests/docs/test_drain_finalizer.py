@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from eviction import Deadline, EvictionThrottle, Requeue
+from eviction import EvictionThrottle, Requeue
 from informer import IncompleteError, InformerFactory, checks
 from informer.resources import NODES
 from informer.testing import FakeApiServer
@@ -15,6 +15,7 @@ from tests.docs.finalizing import FINALIZER, draining_finalizer
 from tests.docs.pages import program
 from tests.eviction.drains.observing import in_seconds
 from tests.eviction.drains.simulation import Simulation
+from tests.eviction.evicting import EXPIRED
 from tests.examples.machines_operator import MACHINES, add_machine
 
 DEADLINE_SECONDS = 120
@@ -85,7 +86,7 @@ async def test_retry_error_keeps_a_machine_with_or_without_a_node(has_node):
     async with FakeApiServer([MACHINES, NODES, PODS, BUDGETS]) as server, server.api_client() as api:
         add_machine(server, "n0")
         nodes = [server.create(NODES, {"metadata": {"name": "n0"}})] if has_node else []
-        async with draining_finalizer(api, "default/n0", lambda: Deadline(0), "failed", resource=MACHINES):
+        async with draining_finalizer(api, "default/n0", lambda: EXPIRED, "failed", resource=MACHINES):
             server.delete(MACHINES, "n0")
             await asyncio.sleep(600)
             assert (len(server.objects(MACHINES)), server.objects(NODES)) == (1, nodes)

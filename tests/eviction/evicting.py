@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
 from attrs import define, field, frozen
 
-from eviction import PodRef, Refusal, RefusalKind
+from eviction import Deadline, PodRef, Refusal, RefusalKind
 from tests.support import Content
 
 BUDGET_TEXT = "Cannot evict pod as it would violate the pod's disruption budget."
@@ -69,6 +70,7 @@ OVERLOAD = Response(429, b"Too many requests, please try again later.", {"Retry-
 GONE = status(404, 'pods "web-0" not found', reason="NotFound", details={"name": "web-0", "kind": "pods"})
 
 BLOCKED = Refusal(RefusalKind.BUDGET, "needs 2 healthy pods and has 2", "web", None, 429)
+EXPIRED = Deadline.since(datetime.now(UTC), 0, zero="expired", clock=Clock())
 
 Answer: TypeAlias = Response | BaseException | Callable[[], Any]
 

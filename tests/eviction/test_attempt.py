@@ -130,3 +130,15 @@ def test_refusal_knows_its_pod():
     """When `classify_refusal` is given a pod in any form, it should keep a reference to it."""
     body = {"metadata": {"name": WEB.name, "namespace": WEB.namespace, "uid": WEB.uid}}
     assert [classify_refusal(ApiException(500), given).pod for given in (WEB, body, None)] == [WEB, WEB, None]
+
+
+def test_generator_must_not_return_its_refusals(throttle):
+    """When a generator returns a refusal instead of yielding it, it should raise and still throttle."""
+
+    def evict(_node):
+        yield GONE
+        return [BLOCKED]
+
+    with pytest.raises(TypeError, match="yield each refusal"):
+        throttle.attempt("n1", evict)
+    assert throttle.peek("n1").retry_in == 30

@@ -194,7 +194,7 @@ def test_a_timer_that_fires_a_moment_early_finds_the_deadline_expired(clock) -> 
     assert deadline.expired
 
 
-@pytest.mark.parametrize("timeout", [600, -1, timedelta(minutes=10)])
+@pytest.mark.parametrize("timeout", [600, 0, -1, timedelta(minutes=10), timedelta(0)])
 def test_constructor_takes_no_timeout(timeout: Any) -> None:
     """When `Deadline` is given a timeout without a start, it should raise and name `Deadline.since`."""
     with pytest.raises(TypeError, match=r"use Deadline\.since\(started_at, seconds\)"):

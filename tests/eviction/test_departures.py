@@ -6,8 +6,9 @@ import asyncio
 import json
 
 import pytest
+from prometheus_client import CollectorRegistry
 
-from eviction import Deadline, EvictionThrottle, Outcome, PodRef, Requeue, evict_node, pods_to_evict
+from eviction import Deadline, EvictionMetrics, EvictionThrottle, Outcome, PodRef, Requeue, evict_node, pods_to_evict
 from informer.resources import PODS
 from informer.testing import now
 
@@ -90,7 +91,68 @@ async def test_loss_needs_consent(server, node, risk):
     await node.until_done()  # The pods are terminating, so they need no consent.
 
 
+async def test_pods_of_several_nodes_are_refused(server, node):
+    """When it is given the pods of several nodes, it should evict nothing unless the caller has chosen those pods."""
+    server.pod("n0")
+    server.pod("n1")
+    with pytest.raises(ValueError, match="on 2 nodes, such as n0 and n1"):
+        await node.call(server.objects(PODS))
+    assert server.asked == []
+    await node.call(pods_to_evict(server.objects(PODS)))
+    assert len(server.evicted) == 2
+
+
+async def test_exhausted_generator_is_refused(throttle):
+    """When a generator of pods is given a second time, it should raise instead of reporting an empty node."""
+    api, pods = FakeApi({"a": pdb_rejection()}), (pod(name) for name in "a")
+    assert (await evict_node(api, "n1", pods, throttle=throttle)).blocked
+    with pytest.raises(ValueError, match="exhausted generator"):
+        await evict_node(api, "n1", pods, throttle=throttle)
+
+
+async def test_evicted_pod_needs_no_consent(server, node):
+    """When a webhook accepts an eviction, orphans the pod and deletes it later, it should wait for the pod."""
+    server.pod("n0", webhook="takes over")
+    await node.until_done()
+    assert (server.on("n0"), len(server.asked)) == ([], 1)
+
+
+@pytest.mark.parametrize(("own", "argument", "sent"), [(0, None, 1), (0, 0, 0), (5, None, None)])
+async def test_only_the_caller_can_force_delete(server, node, own, argument, sent):
+    """When a pod's own grace period is 0, it should send 1 unless the caller asks for 0."""
+    name = server.pod("n0", terminationGracePeriodSeconds=own)
+    await node.call(pods_to_evict(node.pods()), grace_period=argument)
+    assert server.graces == {name: sent}
+
+
 # ---------------------------------------------------------------- waiting for the pods
+
+
+async def test_forbidden_lookup_is_logged_once(throttle, clock, caplog):
+    """When it may not list pods, it should name that permission once."""
+    api = FakeApi(lookup=DENIED)
+    for _ in range(4):
+        await evict_node(api, "n1", [pod("a")], throttle=throttle)
+        clock.advance(30)
+    (message,) = caplog.messages
+    assert (lookups(api), "permission to list pods" in message) == (3, True)
+
+
+async def test_stuck_pod_shows_in_the_gauges(server, node):
+    """When a pod does not stop, it should count the node as blocked from five minutes on, until the pod is gone."""
+    registry = CollectorRegistry()
+    EvictionMetrics(registry, throttle=node.throttle)
+
+    async def gauges_after(seconds):
+        await node.every_second(seconds)
+        return [registry.get_sample_value(f"eviction_{name}") for name in ("blocked_keys", "oldest_block_seconds")]
+
+    names = [server.pod("n0", stops_after=None) for _ in range(2)]
+    assert await gauges_after(290) == [0, 0]
+    assert await gauges_after(20) == [1, pytest.approx(310, abs=1)]
+    for name in names:
+        server.remove(name)
+    assert await gauges_after(61) == [0, 0]
 
 
 @pytest.mark.parametrize("is_fixed", [True, False], ids=["fixed list", "fresh list"])
@@ -252,3 +314,36 @@ async def test_only_a_new_pod_of_the_same_controller_is_a_replacement(server, no
     new = server.get(PODS, server.pod("n0", tolerations=TOLERATES))["metadata"]
     await node.call([*pods, PodRef(name=new["name"], namespace="default", uid=new["uid"])])
     assert len(server.evicted) == 4
+
+
+async def test_one_replacement_stays_for_each_eviction(server, node):
+    """When a workload that tolerates the cordon grows during the drain, it should let only one new pod stay."""
+    server.pod("n0", tolerations=TOLERATES, stops_after=20)
+    await node.call()
+    for _ in range(2):
+        server.pod("n0", tolerations=TOLERATES)
+    await node.until_done()
+    assert server.on("n0") == ["web-1"]
+
+
+@pytest.mark.parametrize("comes_back", [False, True])
+async def test_later_drain_knows_no_replacements(server, node, comes_back):
+    """When a node is drained again after more than five minutes without a call, it should evict each of its pods."""
+    server.pod("n0", tolerations=TOLERATES, comes_back=comes_back)
+    await node.until_done()
+    await asyncio.sleep(301)
+    server.pod("n0", tolerations=TOLERATES)
+    present = set(server.on("n0"))
+    await node.until_done()
+    assert present.isdisjoint(server.on("n0"))
+
+
+async def test_replacement_stays_while_the_node_has_a_long_delay(server, node):
+    """When another pod blocks the node for more than five minutes at a time, it should still let a replacement stay."""
+    node.throttle = EvictionThrottle(400, clock=asyncio.get_running_loop().time)
+    server.pod("n0", tolerations=TOLERATES, comes_back=True)
+    server.pod("n0", "db")
+    server.budget("db", 0)
+    for _ in range(3):
+        await asyncio.sleep((await node.call()).requeue.delay)
+    assert len(server.evicted) == 1

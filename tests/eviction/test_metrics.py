@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from prometheus_client import CollectorRegistry
 
@@ -96,3 +98,23 @@ def test_resume_latency_above_ten_minutes_is_not_recorded(throttle, clock, secon
     clock.advance(seconds)
     metrics.passed("n1", blocked=False)
     assert registry.get_sample_value("eviction_resume_latency_seconds_sum") == recorded
+
+
+def test_key_whose_attempts_raise_counts_as_blocked(throttle, clock) -> None:
+    """When the program's `evict` keeps raising, it should count the key as blocked since the first exception."""
+    registry = CollectorRegistry()
+    EvictionMetrics(registry, throttle=throttle)
+    for seconds in (30, 10):
+        with pytest.raises(ValueError, match="unmanaged"):
+            throttle.attempt("n1", Mock(side_effect=ValueError("unmanaged")))
+        clock.advance(seconds)
+    value = registry.get_sample_value
+    assert (value("eviction_blocked_keys"), value("eviction_oldest_block_seconds")) == (1, 40)
+
+
+async def test_gauges_cover_the_throttle_of_evict_node(throttle) -> None:
+    """When `evict_node` has another throttle than its metrics, it should count that throttle's keys too."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle())
+    await evict_node(FakeApi({"a": pdb_rejection()}), "n1", [labelled("a")], throttle=throttle, metrics=metrics)
+    assert registry.get_sample_value("eviction_blocked_keys") == 1

@@ -24,6 +24,7 @@ from informer.testing.eviction import BETA_BUDGETS, BUDGETS
 from tests.clients import CLIENTS
 from tests.docs.finalizing import FINALIZER, draining_finalizer
 from tests.docs.pages import DOCS, page, tables
+from tests.eviction.evicting import EXPIRED
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import NODES, PODS, Pool, record
 
@@ -330,7 +331,7 @@ async def test_retry_error_keeps_a_node_that_is_not_drained(pool: Pool, kind: st
     async with draining_finalizer(api, node, lambda: deadline, "failed", skip_wait_for_delete_timeout=1) as steps:
         await pool.cluster.kubectl("delete", "node", node, "--wait=false")
         await next_step_is(lambda step: pod in (step.blocked if kind == "protected" else step.skipped))
-        deadline = Deadline(0)
+        deadline = EXPIRED
         for _ in range(2):  # a second step shows that the first has kept the finalizer
             await next_step_is(lambda step: step.failed and step.requeue.delay is None)
         assert steps[-1].timed_out == (kind == "protected")

@@ -98,7 +98,7 @@ class DrainOptions:
         if self.grace_period is not None:
             return self.grace_period
         own = pod.spec.termination_grace_period_seconds
-        return _DEFAULT_GRACE_SECONDS if own is None else own
+        return _DEFAULT_GRACE_SECONDS if own is None else max(1, own)
 
     def shortens_grace(self, pod: Pod) -> bool:
         """Return whether a terminating pod has a longer grace period than the drain's `grace_period`."""

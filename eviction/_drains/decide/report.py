@@ -60,7 +60,7 @@ def may_be_running(options: DrainOptions) -> str:
     """Return the `NodeProgress.problem` of an unreachable node that has pods, with the argument that would accept them."""
     if options.strict or options.skip_after_seconds < math.inf:
         return _MAY_BE_RUNNING
-    return f"{_MAY_BE_RUNNING}: skip_wait_for_delete_timeout= accepts that"
+    return f"{_MAY_BE_RUNNING}: skip_wait_for_delete_timeout= accepts that, even on a reachable node"
 
 
 def _keys(pods: Iterable[PodState]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ tolerates the cordon is evicted, no matter when it arrived.
 3. Pair a new pod with one evicted pod of the same workload whose eviction was sent before the new pod was seen
    (`may_stay`).
 
-Creation timestamps cannot be used for step 3, because they are rounded to seconds and come from the API server's clock.
+Step 3 does not use creation timestamps, because they are rounded to seconds and come from the API server's clock.
 """
 
 from __future__ import annotations
@@ -104,6 +104,13 @@ class ReturningPods:
     def expects_return(self, node: str) -> bool:
         """Return whether a pod was evicted from a node whose replacement may still return to it."""
         return node in self._nodes and any(map(_eviction_took_effect, self._nodes[node].unpaired))
+
+    def expire(self, gone_before: float) -> None:
+        """Stop expecting replacements for the evicted pods that have been gone since before this time."""
+        for record in self._nodes.values():
+            record.unpaired -= {
+                pod for pod in record.unpaired if pod.state is State.GONE and pod.state_since < gone_before
+            }
 
     def forget_if_unused(self, node: str) -> None:
         """Forget a node, unless a replacement has returned to it or may still return."""

@@ -13,7 +13,7 @@ from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer.testing import faults, match
 
 from .observing import drainer_of, evicted_at, in_seconds
-from .simulation import GRACE, NODES, Simulation
+from .simulation import GRACE, NODES, PODS, TOLERATES, Simulation
 from .test_commands import INTERNAL_ERROR, failing_drain
 from .test_run import replace_node
 
@@ -212,3 +212,49 @@ async def test_check_after_the_timeout_is_brief(server: Simulation, api: Any) ->
     server.later(9, lambda: server.faults.add(match("get", NODES), faults.NoAnswer(), times=None))
     assert (await failing_drain(api, ["n0", "n1"], timeout=10)).result.nodes["n0"].done
     assert server.elapsed == 12
+
+
+@pytest.mark.parametrize(
+    ("event", "problem"),
+    [("nothing", ""), ("new pod", "default/late-1"), ("error", "not checked"), ("hang", "not checked")],
+)
+async def test_strict_drain_checks_for_new_pods_after_the_timeout(
+    server: Simulation, api: Any, event: str, problem: str
+) -> None:
+    """When another node uses up the timeout of a strict drain, it should still fail a node that may have a new pod."""
+    server.pod(server.nodes(2)[1], stops_after=None)
+    if event == "new pod":
+        server.later(5, lambda: server.pod("n0", "late", tolerations=TOLERATES))
+    elif event != "nothing":
+        fault = INTERNAL_ERROR if event == "error" else faults.NoAnswer()
+        server.later(9, lambda: server.faults.add(match("list", PODS), fault, times=None))
+    node = (await failing_drain(api, ["n0", "n1"], timeout=10, strict=True)).result.nodes["n0"]
+    assert (node.done, problem in node.problem, server.elapsed <= 12) == (not problem, True, True)
+
+
+async def test_pod_without_a_grace_period_is_not_force_deleted(server: Simulation, api: Any) -> None:
+    """When a pod on an unreachable node has a grace period of 0, it should get one second, and fail the node."""
+    pod = dead_node(server, terminationGracePeriodSeconds=0)
+    assert ((await failed_node(api)).unconfirmed, server.graces) == ((f"default/{pod}",), {pod: 1})
+
+
+async def test_skipped_pod_on_a_reachable_node_is_named(server: Simulation, api: Any) -> None:
+    """When `skip_wait_for_delete_timeout` expires on a reachable node, it should accept the pod and name it in `skipped`."""
+    server.pod(*server.nodes(1), stops_after=None)
+    node = (await drain(api, "n0", timeout=600, skip_wait_for_delete_timeout=1)).nodes["n0"]
+    assert (node.skipped, node.unconfirmed) == (("default/web-0",), ())
+
+
+@pytest.mark.parametrize(
+    "pod", [{"tolerations": TOLERATES, "comes_back": True}, {"stops_after": None}], ids=["left", "skipped"]
+)
+async def test_leftovers_are_logged_once(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, pod: Any
+) -> None:
+    """When a drained node with a leftover pod gets further steps, it should warn only once."""
+    server.pod(*server.nodes(1), **pod)
+    async with drainer_of(api, skip_wait_for_delete_timeout=1) as drainer:
+        for _ in range(10):
+            progress = await drainer.step("n0")
+            await asyncio.sleep(10)
+    assert [record.getMessage() for record in caplog.records if record.levelname == "WARNING"] == [progress.message]

@@ -70,6 +70,40 @@ async def test_timeout_counts_once(server: Simulation, api: Any, seconds: int) -
         assert drains(registry) == (0, 1, 1)
 
 
+async def test_timeout_counts_once_although_steps_are_rare(server: Simulation, api: Any) -> None:
+    """When a timed-out drain is forgotten between its steps, it should count one timeout, and still show as failed."""
+    registry, deadline = CollectorRegistry(), in_seconds(5)
+    server.pod(*server.nodes(1), stops_after=None)
+    async with factory_of(api, registry) as factory:
+        drainer = Drainer(factory, wake=lambda _: None)
+        for seconds in (0, 5, 601, 900):
+            await asyncio.sleep(seconds)
+            await drainer.step("n0", deadline=deadline)
+        assert drains(registry) == (0, 1, 1)
+
+
+async def test_each_drain_of_a_node_counts_its_timeout(server: Simulation, api: Any) -> None:
+    """When a drain begins an hour after its deadline, and later drains of the node time out too, it should count each."""
+    registry, long_ago = CollectorRegistry(), in_seconds(0)
+    server.pod(*server.nodes(1), stops_after=None)
+    async with factory_of(api, registry) as factory:
+        drainer = Drainer(factory, wake=lambda _: None)
+        await asyncio.sleep(3600)
+        await drainer.step("n0", deadline=long_ago)
+        assert drains(registry) == (0, 1, 1)
+
+        drainer.forget("n0")
+        await drainer.step("n0", deadline=long_ago)
+        assert drains(registry) == (0, 1, 2)
+
+        await asyncio.sleep(601)
+        deadline = in_seconds(5)
+        for _ in range(2):
+            await drainer.step("n0", deadline=deadline)
+            await asyncio.sleep(5)
+        assert drains(registry) == (0, 1, 3)
+
+
 async def test_node_that_was_drained_in_time_counts_no_timeout(server: Simulation, api: Any) -> None:
     """When the first read after a restart fails, and the node then turns out to be drained, it should count no timeout."""
     registry = CollectorRegistry()

@@ -11,7 +11,7 @@ from eviction import drain
 from informer.testing import SubresourceCall, faults, match
 
 from .observing import drainer_of, times_of
-from .simulation import EVICTION, PODS, TOLERATES, Simulation
+from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
 from .test_commands import failing_drain
 
 
@@ -115,3 +115,24 @@ async def test_recreated_pod_fails_the_drain_after_three_evictions(server: Simul
     server.pod(*server.nodes(1), comes_back=True)
     await failing_drain(api, "n0")
     assert times_of(server, EVICTION) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("may_watch", [True, False])
+async def test_replacement_is_not_expected_for_ever_without_the_node_watch(
+    server: Simulation, api: Any, may_watch: bool
+) -> None:
+    """When a pod is found an hour after a drain, it should stay only if a watch shows that the node stayed cordoned."""
+    server.pod(*server.nodes(1), tolerations=TOLERATES)
+    if not may_watch:
+        forbidden = faults.Answer(403, '{"kind":"Status","code":403,"reason":"Forbidden","message":"no"}')
+        for verb in ("list", "watch"):
+            server.faults.add(match(verb, NODES), forbidden, times=None)
+    async with drainer_of(api) as drainer:
+        for _ in range(2):
+            progress = await drainer.step("n0")
+            while not progress.done:
+                await asyncio.sleep(progress.requeue.delay)
+                progress = await drainer.step("n0")
+            await asyncio.sleep(3600)
+            server.pod("n0", tolerations=TOLERATES)
+    assert progress.left == (("default/web-1",) if may_watch else ())
