@@ -5,27 +5,22 @@ from __future__ import annotations
 import asyncio
 import json
 import threading
-from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from eviction import Deadline, EvictionThrottle
-from informer import InformerOptions, Resource, blocking, checks
+from informer import InformerOptions, Resource, blocking
 from informer.resources import NODES, PODS
 from informer.testing import now
 from tests.docs.pages import load
 from tests.docs.scenes import Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
-from tests.examples.test_examples import use_virtual_clocks
+from tests.examples.test_examples import drained_condition, use_virtual_clocks
 
-NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance")
-POOL = "hypershift.openshift.io/nodePool"
 
-POD_CHECKS = ((PODS, checks.duration("metadata.annotations.ttl")),)
-POD_TYPO = Change(PODS, "default/db-0", {"metadata": {"annotations": {"ttl": "1"}}})
 NO_NODE_SPEC = Change(NODES, "n0", {"spec": None})
 NO_POD_LABELS = Change(PODS, "default/db-0", {"metadata": {"labels": None}})
 
@@ -37,11 +32,10 @@ class Draining(Example):
     nodes = ("n0", "n1")
     omissions = (NO_NODE_SPEC, NO_POD_LABELS)
     edits = (Change(NODES, "n0", {"metadata": {"annotations": {"rack": "7"}}}),)
-    detaches_after = None
 
     def arrange(self):
         self.server.nodes(3)
-        self.server.pod("n0", "db", detaches_after=self.detaches_after)
+        self.server.pod("n0", "db")
         self.server.pod("n1", "web")
         self.server.pod("n2", "bystander")
 
@@ -93,17 +87,6 @@ class Evicting(Draining):
 
     def check_done(self):
         assert self.evicted_nodes() == {*self.nodes}
-
-
-class TestEvictAll(Evicting):
-    program = "examples/evict_all.py"
-    checks = POD_CHECKS
-    typos = (POD_TYPO,)
-
-    async def run(self):
-        use_virtual_clocks(self.names)
-        await self.names["evict_all"](self.api, [*self.nodes])
-        self.has_returned = True
 
 
 class TestEvictOnce(Evicting):
@@ -245,32 +228,37 @@ class TestOperate(Draining):
 # ---------------------------------------------------------------------- examples/
 
 
-class TestDrainer(Draining):
-    program = "examples/drainer.py"
-    typos = (Change(NODES, "n0", {"metadata": {"annotations": {"example.test/drain-since": "today"}}}),)
+class TestMaintenance(Draining):
+    program = "examples/maintenance.py"
+    resources = (MAINTENANCES,)
+    typos = (Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "1"}}),)
+    was_cordoned = False
 
     def arrange(self):
         super().arrange()
         for node in self.nodes:
-            annotations = {"example.test/drain-since": now().isoformat()}
-            self.server.patch(NODES, node, {"metadata": {"annotations": annotations}})
+            self.server.patch(NODES, node, {"metadata": {"labels": {"pool": node}}})
+            spec = {"nodeSelector": {"pool": node}, "drainTimeout": "1h"}
+            self.server.create(MAINTENANCES, {"metadata": {"name": node}, "spec": spec})
 
     async def run(self):
         use_virtual_clocks(self.names)
         await self.names["run"](self.manager())
 
-    def conditions(self, node):
-        return self.server.get(NODES, node).get("status", {}).get("conditions", [])
+    def is_called_drained(self, node):
+        return drained_condition(self.server.get(NODES, node)).get("status") == "True"
 
     def reports(self):
-        return [one["message"] for node in self.nodes for one in self.conditions(node)]
+        return [drained_condition(node).get("message", "") for node in self.server.objects(NODES)]
 
-    def is_called_drained(self, node):
-        return any(one["status"] == "True" for one in self.conditions(node))
+    def check_safe(self):
+        super().check_safe()
+        assert self.server.cordoned("n0") or not self.was_cordoned, "n0 was released during its Maintenance"
+        self.was_cordoned = self.server.cordoned("n0")
 
 
-class UncordonedByHand(TestDrainer):
-    """An administrator uncordons the drained node without removing its annotation, and a pod arrives."""
+class UncordonedByHand(TestMaintenance):
+    """An administrator uncordons the drained node during its Maintenance, and a pod arrives."""
 
     nodes = ("n0",)
 
@@ -287,130 +275,32 @@ class UncordonedByHand(TestDrainer):
         super().check_done()
 
 
-async def test_drainer_notices_an_uncordon(tmp_path):
+async def test_maintenance_notices_an_uncordon(tmp_path):
     """When a node that is called drained is uncordoned and gets a pod, it should be drained again."""
     await Stage(UncordonedByHand(), Scene("no other fault"), tmp_path / "scene").play()
 
 
-class TestMaintenance(Draining):
-    program = "examples/maintenance.py"
-    resources = (MAINTENANCES,)
-    checks = POD_CHECKS
-    typos = (POD_TYPO, Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "1"}}))
-    was_cordoned = False
-
-    def arrange(self):
-        super().arrange()
-        for node in self.nodes:
-            self.server.patch(NODES, node, {"metadata": {"labels": {"pool": node}}})
-            spec = {"nodeSelector": {"pool": node}, "drainTimeout": "1h"}
-            self.server.create(MAINTENANCES, {"metadata": {"name": node}, "spec": spec})
-
-    async def run(self):
-        use_virtual_clocks(self.names)
-        await self.names["run"](self.manager())
-
-    def is_called_drained(self, node):
-        return self.annotations(node).get("example.test/maintenance") == "drained"
-
-    def check_safe(self):
-        super().check_safe()
-        assert self.server.cordoned("n0") or not self.was_cordoned, "n0 was released during its Maintenance"
-        self.was_cordoned = self.server.cordoned("n0")
-
-
-class TestNodePools(Draining):
-    """Every lasting fault outlasts the drain's timeout. The wait for n0's volume has no limit."""
-
-    program = "examples/nodepools.py"
-    resources = (NODEPOOLS,)
-    detaches_after = 2
-    typos = (Change(NODEPOOLS, "default/n0", {"spec": {"nodeDrainTimeout": "1"}}),)
-    omissions = (*Draining.omissions, Change(NODEPOOLS, "default/n0", {"spec": {"nodeDrainTimeout": None}}))
-    edits = ()
-
-    def arrange(self):
-        super().arrange()
-        self.off = set()
-        self.lost = []
-        for node in self.nodes:
-            self.server.patch(NODES, node, {"metadata": {"labels": {POOL: node}}})
-            spec = {"replicas": 0, "nodeDrainTimeout": "45s"}
-            self.server.create(NODEPOOLS, {"metadata": {"name": node}, "spec": spec})
-
-    async def run(self):
-        use_virtual_clocks(self.names)
-        await self.names["run"](self.manager(), "default", self.switch_off)
-
-    async def switch_off(self, node):
-        self.off.add(node)
-        self.lost += self.server.on(node)
-        self.lost += [f"volume {volume}" for volume, host in self.server.attached.items() if host == node]
-
-    def is_called_drained(self, node):
-        return node not in self.objects(NODES)
-
-    def check_safe(self):
-        assert not self.lost, f"a machine was switched off with {self.lost}"
-        assert {*filter(self.is_called_drained, self.nodes)} <= self.off <= {*self.nodes}
-
-
-class TestNodePoolsAfterDowntime(TestNodePools):
-    """The operator starts after the deadline. The pod of n0 is gone but its volume is attached, and n1 has its pod."""
-
-    detaches_after = 4
-    omissions = ()
-
-    def arrange(self):
-        super().arrange()
-        self.server.remove("db-0")
-        for node in self.nodes:
-            annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
-            self.server.patch(NODES, node, {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}})
-
-
-class WithDaemonSetVolume(TestNodePools):
-    """A pod that stays on n0 has a volume, which never detaches."""
-
-    def arrange(self):
-        super().arrange()
-        self.agent = self.server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
-
-    def check_safe(self):
-        assert {*self.lost} <= {self.agent, f"volume {self.agent}"}
-
-
-async def test_volume_of_a_daemonset_keeps_no_machine_on(tmp_path):
-    """When only the volume of a DaemonSet's pod is still attached, it should switch off the machine."""
-    await Stage(WithDaemonSetVolume(), Scene("no fault"), tmp_path / "scene").play()
-
-
-class BlockedWithoutLimit(TestNodePools):
-    """The drain of n0 began an hour ago without a limit, and a PDB still blocks it."""
+class BlockedMaintenance(TestMaintenance):
+    """A PDB blocks the drain of n0."""
 
     nodes = ("n0",)
-    detaches_after = None
 
     def arrange(self):
         super().arrange()
         self.server.budget("db", 0)
-        self.server.patch(NODEPOOLS, "n0", {"spec": {"nodeDrainTimeout": "0s"}})
-        annotations = {"example.test/retiring-since": (now() - timedelta(hours=1)).isoformat()}
-        self.server.patch(NODES, "n0", {"metadata": {"annotations": annotations}})
 
     def check_others(self):
-        assert not self.off
+        assert self.server.on("n0") == ["db-0"]
 
     def check_done(self):
-        assert "disruption budget" in self.annotations("n0")["example.test/drain"]
+        assert drained_condition(self.server.get(NODES, "n0"))["reason"] == "DrainBlocked"
 
 
-@pytest.mark.parametrize("field", ["nodeDrainTimeout", "nodeVolumeDetachTimeout"])
-async def test_negative_timeout_switches_nothing_off(field, tmp_path):
-    """When a NodePool gets a negative timeout, it should be quarantined, and its blocked machine should stay on."""
-    typo = Change(NODEPOOLS, "default/n0", {"spec": {field: "-1s"}})
+async def test_negative_timeout_is_quarantined(tmp_path):
+    """When a Maintenance has a negative timeout, it should be quarantined, and its node should not time out."""
+    typo = Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "-1s"}})
     scene = Scene("a negative timeout", change=typo, lasting=True, explanation="default/n0 cannot be read")
-    await Stage(BlockedWithoutLimit(), scene, tmp_path / "scene").play()
+    await Stage(BlockedMaintenance(), scene, tmp_path / "scene").play()
 
 
 class CalledOff:
@@ -440,15 +330,3 @@ class TestMaintenanceCalledOff(CalledOff, TestMaintenance):
     async def story(self):
         await asyncio.sleep(5)
         self.server.delete(MAINTENANCES, "n0")
-
-
-class TestNodePoolsCalledOff(CalledOff, TestNodePools):
-    detaches_after = None
-
-    def check_safe(self):
-        super().check_safe()
-        assert not self.off
-
-    async def story(self):
-        await asyncio.sleep(5)
-        self.server.patch(NODEPOOLS, "n0", {"spec": {"replicas": 1}})

@@ -15,7 +15,7 @@ from informer.resources import NODES, PODS
 from informer.testing import End, faults, match, now
 from tests.docs.pages import load
 from tests.eviction.drains.simulation import TOLERATES, Simulation
-from tests.examples.test_examples import running, use_virtual_clocks
+from tests.examples.test_examples import drained_condition, running, use_virtual_clocks
 
 NAMES = ["n0", "n1", "n2", "n3"]
 HANG = faults.NoAnswer(End.STALL)
@@ -42,12 +42,6 @@ def manager(api):
     return Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
 
 
-async def run_evict_all(_server, api):
-    names = load("examples/evict_all.py")
-    use_virtual_clocks(names)
-    await names["evict_all"](api, NAMES)
-
-
 async def run_teardown(server, api):
     names = load("examples/teardown.py")
     label_nodes(server, {names["POOL"]: "a"})
@@ -67,7 +61,7 @@ async def run_maintenance(server, api):
     await names["run"](manager(api))
 
 
-every_async_pass = pytest.mark.parametrize("run", [run_evict_all, run_teardown, run_maintenance])
+every_async_pass = pytest.mark.parametrize("run", [run_teardown, run_maintenance])
 
 
 @every_async_pass
@@ -94,18 +88,27 @@ async def test_overload_stops_the_later_nodes(run, server):
     assert server.refused == 1
 
 
-@every_async_pass
-async def test_returning_pod_shows_in_the_log(run, server, caplog):
+async def test_returning_pod_shows_in_the_log(server, caplog):
     """When a pod returns to its cordoned node while another node is blocked, it should log one eviction and the return."""
     caplog.set_level(logging.INFO)
     server.pod("n0", comes_back=True, tolerations=TOLERATES)
     server.pod("n1", "db")
     server.budget("db", 0)
-    async with server.api_client() as api, running(run(server, api)):
+    async with server.api_client() as api, running(run_teardown(server, api)):
         await asyncio.sleep(35)
     logged = [message for message in caplog.messages if ": evicted " in message]
     assert logged == [f"n0: evicted default/{pod}" for _, _, pod in server.evicted]
     assert (len(logged), caplog.text.count("left running")) == (1, 1)
+
+
+async def test_returning_pod_shows_in_the_condition(server):
+    """When a pod returns to its cordoned node, maintenance.py should evict it once, and name the replacement."""
+    server.pod("n0", comes_back=True, tolerations=TOLERATES)
+    async with server.api_client() as api, running(run_maintenance(server, api)):
+        await asyncio.sleep(70)
+    (replacement,) = server.on("n0")
+    assert len(server.evicted) == 1
+    assert replacement in drained_condition(server.get(NODES, "n0"))["message"]
 
 
 async def test_drainer_does_not_wait_for_the_slowest_node(server):
@@ -148,7 +151,7 @@ async def test_blocking_pass_goes_on_without_a_response(fault, server):
 async def test_maintenance_withdraws_drained_for_a_pod_that_it_may_not_evict(server):
     """When a pod with an emptyDir volume arrives on a drained node, it should mark the node as blocked."""
     async with server.api_client() as api, running(run_maintenance(server, api)):
-        for state in ("drained", "blocked"):
-            await asyncio.sleep(10)
-            assert server.get(NODES, "n0")["metadata"]["annotations"]["example.test/maintenance"] == state
+        for seconds, reason in ((10, "Drained"), (25, "DrainBlocked")):
+            await asyncio.sleep(seconds)
+            assert drained_condition(server.get(NODES, "n0"))["reason"] == reason
             server.pod("n0", volumes=[{"name": "scratch", "emptyDir": {}}])

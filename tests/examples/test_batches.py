@@ -1,4 +1,4 @@
-"""maintenance.py and nodepools.py cordon a whole batch of nodes before they evict its pods."""
+"""maintenance.py cordons a whole batch of nodes before it evicts its pods."""
 
 from __future__ import annotations
 
@@ -10,39 +10,27 @@ from informer.resources import EVENTS, NODES, PODS
 from informer.testing import End, faults, match, now
 from tests.docs.test_slow_nodes import manager
 from tests.eviction.drains.simulation import Simulation
-from tests.examples.test_examples import NODEPOOLS, example, running, use_virtual_clocks
+from tests.examples.test_examples import drained_condition, example, running, use_virtual_clocks
 
 POOL = "hypershift.openshift.io/nodePool"
 EVICTIONS = match("create", PODS, subresource="eviction")
 BATCH = [f"n{number}" for number in range(12)]
 
 
-def maintenance(server, api, timeout="1h"):
+def maintenance(server, api, timeout="1h", **replaced):
     """Return the operator, and a function that selects the batch."""
     program = example("maintenance")
     use_virtual_clocks(vars(program))
+    vars(program).update(replaced)
     body = {"metadata": {"name": "a"}, "spec": {"nodeSelector": {POOL: "a"}, "drainTimeout": timeout}}
     return program.run(manager(api)), lambda: server.create(program.MAINTENANCES, body)
-
-
-def nodepools(server, api, **replaced):
-    """Return the operator, and a function that selects the batch."""
-    program = example("nodepools")
-    use_virtual_clocks(vars(program))
-    vars(program).update(replaced)
-    operator = program.run(manager(api), "default", lambda _node: asyncio.sleep(0))
-    return operator, lambda: server.patch(NODEPOOLS, "a", {"spec": {"replicas": 0}})
-
-
-both_operators = pytest.mark.parametrize("arrange", [maintenance, nodepools])
 
 
 @pytest.fixture
 async def server():
     async with Simulation() as server:
-        for resource in (EVENTS, NODEPOOLS, example("maintenance").MAINTENANCES):
+        for resource in (EVENTS, example("maintenance").MAINTENANCES):
             server.add_resource(resource)
-        server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"replicas": len(BATCH)}})
         for node in server.nodes(len(BATCH)):
             server.patch(NODES, node, {"metadata": {"labels": {POOL: "a"}}})
             server.pod(node, node)
@@ -53,15 +41,14 @@ def evicted_nodes(server):
     return {node for _, node, _ in server.evicted}
 
 
-@both_operators
 @pytest.mark.parametrize("is_running", [False, True], ids=["at startup", "while running"])
-async def test_batch_is_cordoned_before_the_first_eviction(server, arrange, is_running):
+async def test_batch_is_cordoned_before_the_first_eviction(server, is_running):
     """When cordoning a batch takes more than a second, and its first node keeps changing, it should evict nothing until
     the last node is cordoned.
     """
     server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
     async with server.api_client() as api, asyncio.timeout(60):
-        operator, select = arrange(server, api)
+        operator, select = maintenance(server, api)
         async with running(operator):
             if is_running:
                 await asyncio.sleep(5)
@@ -71,39 +58,38 @@ async def test_batch_is_cordoned_before_the_first_eviction(server, arrange, is_r
                 if server.cordoned("n0"):  # a change moves the node ahead of those from the initial list
                     server.patch(NODES, "n0", {"metadata": {"labels": {"changed": f"{server.elapsed:.1f}"}}})
                 await asyncio.sleep(0.1)
-            await asyncio.sleep(10)
+            await asyncio.sleep(len(BATCH))  # the slow writes of each node take a second
     assert evicted_nodes(server) == {*BATCH}
 
 
-@both_operators
 @pytest.mark.parametrize(
     "fault", [faults.status_answer(403, "Forbidden", "denied"), faults.NoAnswer(End.STALL)], ids=["rejected", "hanging"]
 )
-async def test_node_that_cannot_be_cordoned_holds_up_no_other(server, arrange, fault):
+async def test_node_that_cannot_be_cordoned_holds_up_no_other(server, fault):
     """When one node cannot be cordoned, it should evict the other nodes' pods within two seconds, and retry that node
     without a hot loop.
     """
     server.faults.add(match("patch", NODES, name="n1"), fault, times=None)
     async with server.api_client() as api:
-        operator, select = arrange(server, api)
+        operator, select = maintenance(server, api)
         select()
         async with running(operator):
             for seconds in (2, 18):
                 await asyncio.sleep(seconds)
                 assert evicted_nodes(server) == {*BATCH} - {"n1"}
-    assert sum(request.method == "PATCH" and request.name == "n1" for request in server.requests) <= 11
+    assert sum(request.method == "PATCH" and request.name == "n1" for request in server.requests) <= 13  # once a pass
 
 
 async def test_undone_edit_does_not_pause_the_other_drains(server):
     """When the edit of one node has no effect, as behind a mutating webhook, it should still drain the other nodes."""
-    program = example("nodepools")
+    program = example("maintenance")
     use_virtual_clocks(vars(program))
 
-    def begin(node):
-        return node if node["metadata"]["name"] == "n1" else program.begin(node)
+    def cordon(node):
+        return node if node["metadata"]["name"] == "n1" else program.cordon(node)
 
     async with server.api_client() as api:
-        operator, select = nodepools(server, api, begin=begin)
+        operator, select = maintenance(server, api, cordon=cordon)
         select()
         async with running(operator):
             await asyncio.sleep(2)
@@ -113,8 +99,7 @@ async def test_undone_edit_does_not_pause_the_other_drains(server):
 async def test_node_that_keeps_losing_its_annotations_holds_up_no_other(server):
     """When another client keeps removing one node's annotations, it should still drain the other nodes."""
     async with server.api_client() as api:
-        operator, select = nodepools(server, api)
-        server.pod("n1", stops_after=None)  # so that the node is not deleted
+        operator, select = maintenance(server, api)
         select()
         async with running(operator):
             for _ in range(4):
@@ -125,19 +110,19 @@ async def test_node_that_keeps_losing_its_annotations_holds_up_no_other(server):
 
 async def test_half_cordoned_batch_is_completed_before_the_first_eviction(server):
     """When the operator restarts halfway through cordoning a batch, it should cordon the rest before it evicts."""
-    program = example("nodepools")
+    program = example("maintenance")
     use_virtual_clocks(vars(program))
     for node in sorted(BATCH)[:6]:
-        server.patch(NODES, node, program.begin(server.get(NODES, node)))
+        server.patch(NODES, node, program.cordon(server.get(NODES, node)))
     server.faults.add(match("patch", NODES), faults.Delay(0.6), times=None)
     async with server.api_client() as api, asyncio.timeout(60):
-        operator, select = nodepools(server, api)
+        operator, select = maintenance(server, api)
         select()
         async with running(operator):
             while not all(map(server.cordoned, BATCH)):
                 assert not server.asked
                 await asyncio.sleep(0.1)
-            await asyncio.sleep(10)
+            await asyncio.sleep(len(BATCH))  # the slow writes of each node take a second
     assert evicted_nodes(server) == {*BATCH}
 
 
@@ -155,9 +140,8 @@ async def test_maintenance_that_is_deleted_during_the_cordons_evicts_nothing(ser
     assert not server.asked
 
 
-@both_operators
 @pytest.mark.parametrize("phase", ["cordons", "evictions"])
-async def test_restart_halfway_through_a_batch(server, arrange, phase):
+async def test_restart_halfway_through_a_batch(server, phase):
     """When the operator restarts after half of the cordons or evictions, it should evict each pod once, and none before
     the whole batch is cordoned.
     """
@@ -175,17 +159,17 @@ async def test_restart_halfway_through_a_batch(server, arrange, phase):
         return (sum(map(server.cordoned, BATCH)) if phase == "cordons" else len(server.evicted)) >= 6
 
     async with server.api_client() as api, asyncio.timeout(60):
-        operator, select = arrange(server, api)
+        operator, select = maintenance(server, api)
         select()
         async with running(operator):
             await run_until(is_halfway)
-        async with running(arrange(server, api)[0]):
+        async with running(maintenance(server, api)[0]):
             await run_until(lambda: evicted_nodes(server) == {*BATCH})
     assert len(server.evicted) == len(BATCH)
 
 
 def state_of(server, node):
-    return server.get(NODES, node)["metadata"]["annotations"]["example.test/maintenance"]
+    return drained_condition(server.get(NODES, node)).get("reason")
 
 
 @pytest.mark.parametrize("cause", ["slow evictions", "slow patches", "overload", "downtime"])
@@ -209,7 +193,7 @@ async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
             await asyncio.sleep(60)
     assert len([request for request in server.requests if request.subresource == "eviction"]) == len(BATCH)
     failed_attempts = cause in {"overload", "downtime"}
-    assert [state_of(server, node) for node in BATCH].count("drained") == len(BATCH) - failed_attempts
+    assert [state_of(server, node) for node in BATCH].count("Drained") == len(BATCH) - failed_attempts
 
 
 @pytest.mark.parametrize("first_run", ["blocked", "hanging", "older copy"])
@@ -229,7 +213,7 @@ async def test_started_timeout_survives_a_restart(server, first_run):
             async with running(maintenance(server, api)[0]):
                 await asyncio.sleep(20)
         async with running(operator):
-            for seconds, state in ((38, "draining"), (5, "timed out")):
+            for seconds, state in ((38, "DrainBlocked"), (5, "TimedOut")):
                 await asyncio.sleep(seconds)
                 assert state_of(server, "n0") == state
 
@@ -247,7 +231,7 @@ async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
             assert "n0: ApiError: 403" in caplog.text
             server.faults.clear()
             await asyncio.sleep(10)
-    assert state_of(server, "n0") == "drained"
+    assert state_of(server, "n0") == "Drained"
 
 
 async def test_maintenance_that_is_deleted_while_a_timeout_is_stored_evicts_nothing(server):
@@ -273,38 +257,4 @@ async def test_first_attempt_ends_at_the_deadline(server):
         select()
         async with running(operator):
             await asyncio.sleep(10)
-    assert state_of(server, "n0") == "timed out"
-
-
-def join(server, name):
-    server.create(NODES, {"metadata": {"name": name, "labels": {POOL: "a"}}})
-
-
-@pytest.mark.long
-async def test_nodes_that_keep_joining_pause_a_drain_for_a_minute(server):
-    """When a node joins the retiring pool every 0.8 s, it should drain the first nodes after a minute."""
-    async with server.api_client() as api:
-        operator, select = nodepools(server, api)
-        select()
-        async with running(operator):
-            for number in range(76):
-                assert number * 0.8 > 58 or not server.asked
-                await asyncio.sleep(0.8)
-                join(server, f"late-{number}")
-            assert evicted_nodes(server) == {*BATCH}
-
-
-async def test_long_drain_still_pauses_for_a_new_batch(server):
-    """When a batch joins while a node has been draining for over a minute, it should pause that drain too."""
-    server.pod("n0", stops_after=None)
-    async with server.api_client() as api:
-        operator, select = nodepools(server, api)
-        select()
-        async with running(operator):
-            await asyncio.sleep(70)
-            join(server, "late")
-            await asyncio.sleep(0.1)
-            pod = server.pod("n0", "new")
-            for seconds, is_evicted in ((0.8, False), (2, True)):
-                await asyncio.sleep(seconds)
-                assert any(name == pod for _, _, name in server.evicted) == is_evicted
+    assert state_of(server, "n0") == "TimedOut"

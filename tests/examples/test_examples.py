@@ -8,7 +8,7 @@ import importlib.util
 import logging
 import sys
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
@@ -22,7 +22,6 @@ from prometheus_client import CollectorRegistry
 from eviction import Deadline, PassResults
 from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from informer.resources import EVENTS, VOLUME_ATTACHMENTS
 from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, NODES, PODS
 from tests.eviction.drains.simulation import Simulation
@@ -73,181 +72,6 @@ def pool(server: FakeApiServer, name: str, timeout: str = "10m", **metadata: Any
     spec = {"replicas": 3, "nodeDrainTimeout": timeout}
     made = server.create(NODEPOOLS, {"metadata": {"name": name, "namespace": "clusters", **metadata}, "spec": spec})
     return str(made["metadata"]["uid"])
-
-
-# ---------------------------------------------------------------------- nodepools.py
-
-
-@contextlib.asynccontextmanager
-async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, float]]]:
-    """The operator, a pool with this spec, and its node n0. Yields the server, and when each machine was switched off."""
-    program, off = example("nodepools"), dict[str, float]()
-    use_virtual_clocks(vars(program))
-
-    async def switch_off(node: str) -> None:
-        off.setdefault(node, server.elapsed)
-
-    async with Simulation() as server, server.api_client() as api:
-        server.add_resource(NODEPOOLS)
-        server.add_resource(EVENTS)
-        server.create(NODEPOOLS, {"metadata": {"name": "a", "namespace": "clusters"}, "spec": spec})
-        server.nodes(2)
-        server.patch(program.NODES, "n0", {"metadata": {"labels": {program.POOL: "a"}}})
-        options = InformerOptions(registry=CollectorRegistry())
-        manager = Manager("nodepools", leader_election=False, api=api, port=None, handle_signals=False, options=options)
-        async with running(program.run(manager, "clusters", switch_off)):
-            yield server, off
-
-
-def warning_events(server: FakeApiServer) -> list[str]:
-    """Return the message of each Warning event, as often as it was recorded."""
-    return [one["message"] for one in server.objects(EVENTS) if one["type"] == "Warning" for _ in range(one["count"])]
-
-
-@pytest.mark.parametrize(("limit", "warnings"), [("10s", 1), ("0", 0)])
-async def test_machine_stays_on_until_volumes_detach(
-    limit: str, warnings: int, caplog: pytest.LogCaptureFixture
-) -> None:
-    """When a volume is still attached after the drain timeout, the example NodePool operator should keep the machine
-    running until the volume detaches, and warn if that takes longer than `nodeVolumeDetachTimeout`.
-    """
-    async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout=limit) as (server, off):
-        server.pod("n0", detaches_after=39)
-        await asyncio.sleep(50)
-        assert [node["metadata"]["name"] for node in server.objects(NODES)] == ["n1"]
-        assert ["1 volume still attached" in message for message in warning_events(server)] == [True] * warnings
-    assert list(off) == ["n0"]
-    assert 39.75 <= off["n0"] <= 39.75 * 1.1
-    assert [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR] == []
-
-
-async def test_cancelled_pool_drain_keeps_a_cordon_set_by_someone_else() -> None:
-    """When the example NodePool operator starts to drain a node that someone else had cordoned, and the drain is then
-    called off, the operator should leave the node cordoned.
-    """
-    async with retiring(replicas=1) as (server, _):
-        server.budget("web", 0)
-        server.pod("n0")
-        server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
-        for replicas in (0, 1):
-            server.patch(NODEPOOLS, "a", {"spec": {"replicas": replicas}}, namespace="clusters")
-            await asyncio.sleep(10)
-        assert (server.cordoned("n0"), len(server.asked)) == (True, 1)
-
-
-async def test_scaling_up_during_a_drain_uncordons_the_node() -> None:
-    """When a NodePool is scaled back up while its node is still draining, the example NodePool operator should uncordon
-    the node and stop evicting.
-    """
-    async with retiring(replicas=0) as (server, off):
-        server.budget("web", 0)
-        server.pod("n0")
-        await asyncio.sleep(10)
-        assert server.cordoned("n0")
-        server.patch(NODEPOOLS, "a", {"spec": {"replicas": 1}}, namespace="clusters")
-        await asyncio.sleep(10)
-        server.budget("web", 1)
-        await asyncio.sleep(100)
-        assert (server.cordoned("n0"), server.evicted, off) == (False, [], {})
-
-
-async def test_drain_pauses_while_its_node_pool_is_invalid() -> None:
-    """When the example operator is draining the nodes of a NodePool and someone puts an invalid duration in that
-    NodePool's spec, the operator should evict nothing until it is fixed.
-    """
-    async with retiring(replicas=0) as (server, off):
-        server.budget("web", 0)
-        server.pod("n0")
-        await asyncio.sleep(10)
-        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
-        await asyncio.sleep(1)
-        server.budget("web", 1)
-        await asyncio.sleep(100)
-        assert (server.evicted, off) == ([], {})
-        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1h"}}, namespace="clusters")
-        await asyncio.sleep(2)
-        assert (len(server.evicted), list(off)) == (1, ["n0"])
-
-
-async def test_pool_that_is_repaired_after_its_deadline_is_drained_first() -> None:
-    """When a typo pauses a drain until after its deadline, the example NodePool operator should say so, and evict the
-    pods at the pace of their PDB before it switches off the machine.
-    """
-    async with retiring(replicas=0, nodeDrainTimeout="1m") as (server, off):
-        server.budget("web", 0)
-        pods = [server.pod("n0") for _ in range(3)]
-        await asyncio.sleep(10)
-        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
-        await asyncio.sleep(1)
-        server.budget("web", 1, replaced_after=10)
-        await asyncio.sleep(100)
-        assert "nodeDrainTimeout" in server.get(NODES, "n0")["metadata"]["annotations"]["example.test/drain"]
-        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1m"}}, namespace="clusters")
-        await asyncio.sleep(30)
-        assert max(server.removed[pod] for pod in pods) <= off["n0"]
-
-
-@pytest.mark.parametrize("started_ago", [0, 20])
-@pytest.mark.parametrize("daemonset_volume", [False, True])
-async def test_timeout_warns_and_forces_nothing(started_ago: int, daemonset_volume: bool) -> None:
-    """When a PDB blocks a drain, the example NodePool operator should warn once at the stored deadline, and switch off
-    the machine only after the pod has been evicted.
-    """
-    async with retiring(replicas=0, nodeDrainTimeout="45s") as (server, off):
-        since = (now() - timedelta(seconds=started_ago)).isoformat()
-        server.patch(NODES, "n0", {"metadata": {"annotations": {"example.test/retiring-since": since}}})
-        server.budget("web", 0)
-        pod = server.pod("n0")
-        server.pod("n0", "agent", owner="DaemonSet", detaches_after=1 if daemonset_volume else None)
-        await asyncio.sleep(44 - started_ago)
-        assert warning_events(server) == []
-        await asyncio.sleep(2)
-        annotation = server.get(NODES, "n0")["metadata"]["annotations"]["example.test/drain"]
-        assert "disruption budget web" in annotation
-        assert warning_events(server) == [annotation]
-        await asyncio.sleep(400)
-        assert (warning_events(server), off) == ([annotation], {})
-        server.budget("web", 1)
-        await asyncio.sleep(2)
-        assert server.removed[pod] <= off["n0"]
-
-
-async def test_blocked_machine_stays_on_while_a_volume_detaches_late() -> None:
-    """When a PDB blocks one pod, and another pod's volume begins to detach after the timeout, the example NodePool
-    operator should keep the machine running, even if the node is unreachable for a moment.
-    """
-    async with retiring(replicas=0, nodeDrainTimeout="5s") as (server, off):
-        server.budget("web", 0)
-        server.pod("n0")
-        server.pod("n0", "db", stops_after=10, detaches_after=50)
-        server.later(20, server.budget, "web", 1)
-        server.later(30, server.report, "n0", "Unknown")
-        server.later(35, server.report, "n0", "True")
-        await asyncio.sleep(60)
-        assert off == {}
-        await asyncio.sleep(10)
-        assert (server.attached, list(off)) == ({}, ["n0"])
-
-
-async def test_pod_that_arrives_during_the_last_checks_keeps_the_machine_on() -> None:
-    """When a pod arrives while the example NodePool operator lists the attachments, it should not switch off under it."""
-    async with retiring(replicas=0) as (server, off):
-        server.faults.add(match("list", VOLUME_ATTACHMENTS), faults.Delay(2), times=None)
-        await asyncio.sleep(2)  # the pause after the cordon, and half of the list
-        server.pod("n0", stops_after=30)
-        await asyncio.sleep(25)
-        assert off == {}
-        await asyncio.sleep(25)
-        assert list(off) == ["n0"]
-
-
-async def test_late_drain_warns_once_for_each_timeout() -> None:
-    """When a late drain keeps making progress, the example NodePool operator should not warn at every change."""
-    async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout="10s") as (server, _):
-        for number in range(1, 4):
-            server.pod("n0", f"app{number}", stops_after=8 * number, detaches_after=999)
-        await asyncio.sleep(60)
-        assert sorted("still attached" in message for message in warning_events(server)) == [False, True]
 
 
 # ---------------------------------------------------------------------- collector.py
@@ -344,46 +168,54 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
     assert len(cloud.left) == 1
 
 
-# ---------------------------------------------------------------------- drainer.py
+# ---------------------------------------------------------------------- maintenance.py
+
+
+def drained_condition(node: dict[str, Any]) -> dict[str, str]:
+    """Return a node's `Drained` condition, which is empty if the node has none."""
+    return next((one for one in node.get("status", {}).get("conditions", ()) if one["type"] == "Drained"), {})
 
 
 @pytest.mark.ticking_too
-async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
-    """When a PDB blocks a drain until it times out, the example drain operator should report first the blockage and
-    then the timeout, both in a node condition and in Prometheus metrics.
+async def test_maintenance_reports_a_blocked_and_then_timed_out_drain() -> None:
+    """When a PDB blocks a drain until it times out, the example maintenance operator should report first the blockage
+    and then the timeout, both in a node condition and in Prometheus metrics.
     """
-    drainer, registry = example("drainer"), CollectorRegistry()
+    program, registry = example("maintenance"), CollectorRegistry()
+    use_virtual_clocks(vars(program))
     value, options = registry.get_sample_value, InformerOptions(registry=registry)
     async with Simulation() as server, server.api_client() as api:
+        server.add_resource(program.MAINTENANCES)
         server.pod(*server.nodes(1))
+        server.patch(NODES, "n0", {"metadata": {"labels": {"pool": "a"}}})
         server.budget("web", 0)
+        spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "150s"}
+        server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
 
-        async def condition_after(since: str | None) -> str:
-            server.patch(drainer.NODES, "n0", {"metadata": {"annotations": {drainer.SINCE: since}}})
+        async def later_condition() -> str:
             await asyncio.sleep(100)
-            return "{reason}: {message}".format(**server.get(drainer.NODES, "n0")["status"]["conditions"][0])
+            return "{reason}: {message}".format(**drained_condition(server.get(NODES, "n0")))
 
-        manager = Manager("drainer", leader_election=False, api=api, port=None, handle_signals=False, options=options)
-        async with running(drainer.run(manager)):
+        manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        async with running(program.run(manager)):
             blocked = (
                 "1 pod not evicted: default/web-0 (disruption budget web allows no disruption even with all its pods ready: "
                 "add a replica or lower its minAvailable)"
             )
-            assert await condition_after(datetime.now(UTC).isoformat()) == f"DrainBlocked: n0: {blocked}"
+            assert await later_condition() == f"DrainBlocked: n0: {blocked}"
             assert value("eviction_oldest_block_seconds") == pytest.approx(100)
             assert value("eviction_blocked_keys") == 1
-            assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"
+            assert await later_condition() == f"TimedOut: n0: time is up; {blocked}"
             assert (value("eviction_drain_timeouts_total"), value("eviction_blocked_keys")) == (1, 0)
-            assert await condition_after(None) == "NotRequested: "
-
-
-# ---------------------------------------------------------------------- maintenance.py
+            server.delete(program.MAINTENANCES, "a")
+            assert await later_condition() == "NotRequested: "
 
 
 async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureFixture) -> None:
     """When the example maintenance operator drains several nodes in one reconcile loop, each node should keep its own
-    schedule. A blocked eviction is retried and logged every 30 s, although the loop runs about every 2 s.
+    schedule. A blocked eviction is retried every 30 s and logged once, although the loop runs about every 2 s.
     """
+    caplog.set_level(logging.INFO, "eviction.drain")
     program = example("maintenance")
 
     clock = asyncio.get_running_loop().time
@@ -409,11 +241,13 @@ async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureF
             passes = registry.get_sample_value(
                 "informer_reconcile_total", {"controller": "one_pass", "result": "requeue"}
             )
-            assert passes == pytest.approx(51, abs=2)
+            assert passes == pytest.approx(56, abs=2)  # every 2 s, and when a drain asks for a step
             assert [at for at, pod in server.asked if pod.startswith("blocked")] == pytest.approx(
                 [0, 30, 60, 90], abs=1
             )
-            assert [writes(f"n{number}") for number in range(4)] == [[0, 0, 1], [0, 0], [0, 0, 11], []]
+            assert [writes(f"n{number}") for number in range(4)] == [[0, 0, 0, 0.5], [0] * 3, [0, 0, 0, 11], []]
+            lists = [one for one in server.requests if one.verb == "list" and "n0" in str(one.query)]
+            assert len([one for one in lists if one.time > start + 5 and one.plural == "pods"]) == 3
             assert sum("disruption budget blocked" in message for message in caplog.messages) == 1
 
             server.delete(program.MAINTENANCES, "blocked")
@@ -469,4 +303,4 @@ async def test_maintenance_does_not_trust_an_outdated_cache_of_pods() -> None:
             spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "1h"}
             server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
             await asyncio.sleep(10)
-            assert server.get(NODES, "n0")["metadata"]["annotations"][program.STATE] == "draining"
+            assert drained_condition(server.get(NODES, "n0"))["status"] == "False"

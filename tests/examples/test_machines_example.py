@@ -119,6 +119,31 @@ async def test_pod_that_arrives_during_the_check_of_the_volumes_is_noticed(clust
     assert (slow.hits, clusters.switched_off) == (1, set())
 
 
+async def test_machine_stays_on_while_a_volume_detaches_late(clusters):
+    """When a PDB blocks one pod for a while, and another pod's volume detaches later still, it should keep the machine
+    on until then, even if the node is unreachable for a moment.
+    """
+    workload = clusters.workload
+    workload.budget("web", 0)
+    workload.pod("n0")
+    workload.pod("n0", "db", stops_after=10, detaches_after=50)
+    workload.later(20, workload.budget, "web", 1)
+    workload.later(30, workload.report, "n0", "Unknown")
+    workload.later(35, workload.report, "n0", "True")
+    await delete_machine(clusters, 60)
+    assert not clusters.switched_off
+    await asyncio.sleep(10)
+    assert (workload.attached, clusters.switched_off) == ({}, {"n0"})
+
+
+async def test_volume_of_a_daemonset_keeps_no_machine_on(clusters):
+    """When only the volume of a DaemonSet's pod is still attached, it should switch off the machine."""
+    agent = clusters.workload.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
+    clusters.workload.pod("n0", detaches_after=2)
+    await delete_machine(clusters, 10)
+    assert ([*clusters.workload.attached], clusters.switched_off) == ([agent], {"n0"})
+
+
 class TestMachines(Operator):
     """The Machines and their Nodes are in one cluster here."""
 

@@ -1,4 +1,4 @@
-"""maintenance.py and nodepools.py drain a batch of nodes beside the real scheduler."""
+"""maintenance.py drains a batch of nodes beside the real scheduler."""
 
 import asyncio
 
@@ -16,31 +16,26 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 @pytest.fixture(scope="module")
 def server():
-    with own_server("cluster") as started:  # The operators would disturb those of other tests.
+    with own_server("cluster") as started:  # The operator would disturb those of other tests.
         yield started
 
 
-@pytest.mark.parametrize("name", ["maintenance", "nodepools"])
-async def test_each_pod_is_replaced_once(server, name):
+async def test_each_pod_is_replaced_once(server):
     """When the operator drains 20 nodes with 40 pods, and restarts halfway through both the cordons and the evictions,
     it should cause 40 replacements.
     """
     async with server.cluster() as cluster:
         pool, resource = Pool(cluster, await cluster.namespace()), await cluster.widgets()
-        labels = {example("nodepools").POOL: name}
+        labels = {"pool": "a"}
         batch = await pool.nodes(20, **labels)
         await pool.app("web", 40)
         spare = await pool.nodes(2)
-        spec = {"nodeSelector": labels, "drainTimeout": "1h", "replicas": 0}
-        await cluster.create(resource, {"metadata": {"name": name, "namespace": pool.namespace}, "spec": spec})
+        spec = {"nodeSelector": labels, "drainTimeout": "1h"}
+        await cluster.create(resource, {"metadata": {"name": "a", "namespace": pool.namespace}, "spec": spec})
         sent = record(cluster.client)
 
         def operator():
-            program = example(name)
-            if name == "maintenance":
-                return program.run(manager(cluster.client), resource)
-            program.NODEPOOLS = resource
-            return program.run(manager(cluster.client), pool.namespace, lambda _node: asyncio.sleep(0))
+            return example("maintenance").run(manager(cluster.client), resource)
 
         async def has_moved():
             return len(await pool.pods(*spare)) == 40 and not await pool.pods(*batch)

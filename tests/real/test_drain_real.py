@@ -6,24 +6,20 @@ import asyncio
 import json
 import logging
 import re
-import runpy
 import shlex
 import sys
-from datetime import UTC, datetime
 from itertools import groupby
 from typing import Any
 
 import pytest
-from prometheus_client import CollectorRegistry
 
 from eviction import Deadline, DrainError, EvictionThrottle, NodeProgress, cordon, drain, uncordon
-from informer import InformerOptions, Resource
-from informer.controller import Manager
+from informer import Resource
 from informer.resources import CONFIG_MAPS
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS
 from tests.clients import CLIENTS
 from tests.docs.finalizing import FINALIZER, draining_finalizer
-from tests.docs.pages import DOCS, page, tables
+from tests.docs.pages import page, tables
 from tests.eviction.evicting import EXPIRED
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import NODES, PODS, Pool, record
@@ -277,30 +273,6 @@ async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None
         on_progress=lambda _: set_status(BETA_BUDGETS, disruptionsAllowed=1),
     )
     assert result.nodes[name].evicted == (f"{name}/web",)
-
-
-async def test_example_operator_drains_an_annotated_node(pool: Pool) -> None:
-    """When a node gets the annotation that docs/examples/drainer.py watches for, that operator should evict its pods
-    and set the node's `Drained` condition.
-    """
-    await pool.cluster.lock("example drainer")
-    example = runpy.run_path(str(DOCS / "examples" / "drainer.py"))
-    (node,) = await pool.nodes(1)
-    await pool.app("web", 2)
-    await pool.nodes(1)
-    await pool.budget("web", 1)
-    registry = CollectorRegistry()
-    options = InformerOptions(registry=registry)
-    manager = Manager(
-        "drainer", leader_election=False, api=pool.cluster.client, port=None, handle_signals=False, options=options
-    )
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(example["run"](manager))
-        await pool.cluster.kubectl("annotate", "node", node, f"{example['SINCE']}={datetime.now(UTC):%FT%TZ}")
-        await pool.cluster.kubectl("wait", "node", node, "--for=condition=Drained", f"--timeout={GIVE_UP_SECONDS}s")
-        await manager.stop()
-    assert await pool.pods(node) == {}
-    assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 2
 
 
 @pytest.mark.parametrize("kind", ["protected", "skipped"])

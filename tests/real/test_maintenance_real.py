@@ -11,20 +11,21 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from informer import InformerFactory, InformerOptions, Resource, checks
+from informer import InformerOptions
 from informer.controller import Manager
-from tests.examples.test_examples import example, running
-from tests.real.clusters import Cluster, may_read, wait_until
-from tests.real.draining import NODES, PODS, Pool
+from tests.examples.test_examples import drained_condition, example, running
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
+from tests.real.draining import NODES, Pool
+from tests.real.test_drain_real import account
+
+MAY_SET_CONDITIONS = {"apiGroups": [""], "resources": ["nodes/status"], "verbs": ["patch"]}
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
-    core: Cluster, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: Cluster) -> None:
     """When a PDB blocks a node's drain, the operator in docs/examples/maintenance.py should retry the eviction at most
-    every 30 seconds and log the cause once, while it keeps reconciling at its usual rate.
+    every 30 seconds and name the cause in a condition, while it keeps reconciling at its usual rate.
     """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
     nodes: dict[str, str] = {}
@@ -36,12 +37,8 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
         await core.create(resource, {"metadata": {"name": name, "namespace": pool.namespace}, "spec": spec})
     for name in ("blocked", "hurried"):
         await pool.budget(name, 0)
-    rules = [
-        *map(may_read, (resource, NODES, PODS)),
-        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["patch"], "resourceNames": [*nodes.values()]},
-        {"apiGroups": [""], "resources": ["pods/eviction", "events"], "verbs": ["create", "patch"]},
-    ]
-    api = await core.api_client(kubeconfig=await core.account(*rules))
+    may_report = {"apiGroups": [""], "resources": ["events"], "verbs": ["create", "patch"]}
+    api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, may_report)
     registry = CollectorRegistry()
     sent: list[tuple[datetime, str, Any]] = []  # when each write began, its path and its body
     call_api = api.call_api
@@ -78,17 +75,18 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
         await task
 
     seconds = (datetime.now(UTC) - sent[0][0]).total_seconds()
-    states = {name: (await annotations(name)).get(program.STATE) for name in nodes}
+    conditions = {name: drained_condition(await core.get(NODES, node)) for name, node in nodes.items()}
+    states = {name: condition.get("reason") for name, condition in conditions.items()}
     since = datetime.fromisoformat((await annotations("hurried"))[program.SINCE])
-    timed_out = [at for at, path, _ in sent if path.endswith(nodes["hurried"])][-1]
+    timed_out = [at for at, path, _ in sent if path.endswith(f"{nodes['hurried']}/status")][-1]
     gaps = [(later - earlier).total_seconds() for earlier, later in itertools.pairwise(asked("blocked"))]
-    drained = [at for at, path, _ in sent if path.endswith(nodes["free"])][-1]
+    drained = [at for at, path, _ in sent if path.endswith(f"{nodes['free']}/status")][-1]
     figures = (passes(), seconds, gaps, (timed_out - since).total_seconds(), (drained - sent[0][0]).total_seconds())
     logging.getLogger(__name__).info("passes, seconds, gaps, timed out after, drained after: %s", figures)
 
-    assert states == {"free": "drained", "blocked": "draining", "hurried": "timed out", "unreadable": None}
+    assert states == {"free": "Drained", "blocked": "DrainBlocked", "hurried": "TimedOut", "unreadable": None}
     # A busy machine only makes things later: the bounds on that side are wide, and those on the other exact.
-    assert 30 <= passes() <= seconds / 1.8 + 2, figures
+    assert 30 <= passes() <= seconds / 1.8 + 15, figures  # the drains ask for some additional passes
     assert len(gaps) in {2, 3}, figures
     assert min(gaps) >= 29.5, figures
     assert 10 <= (timed_out - since).total_seconds() < 25, figures
@@ -96,19 +94,13 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     assert drained < asked("blocked")[1]
     assert await pool.pods(nodes["free"]) == {}
     assert not await pool.cordoned(nodes["unreadable"])
-    expected = []
     for app in ("blocked", "hurried"):
         (pod,) = await pool.pods(nodes[app])
-        cause = f"{pod} (disruption budget {app} allows no disruption)"
-        expected.append(f"{nodes[app]}: 1 pod not evicted: {cause}")
-    logged = [one.getMessage() for one in caplog.records if one.name in ("maintenance", "eviction.drain")]
-    assert sorted(logged) == sorted(expected)
+        assert f"1 pod not evicted: {pod} (disruption budget {app} allows no disruption" in conditions[app]["message"]
 
 
-async def test_maintenance_survives_several_faults(
-    core: Cluster, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """When the operator in docs/examples/maintenance.py may not evict, restarts, and meets a quarantined pod and a typo,
+async def test_maintenance_survives_several_faults(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """When the operator in docs/examples/maintenance.py may not evict, restarts, and meets a typo,
     it should say why it waits, call only empty nodes drained, and in the end lift only its own cordon.
     """
     program, pool, resource = example("maintenance"), Pool(core, await core.namespace()), await core.widgets()
@@ -120,24 +112,24 @@ async def test_maintenance_survives_several_faults(
     await core.patch(NODES, cordoned, {"spec": {"unschedulable": True}})
     spec = {"nodeSelector": labels, "drainTimeout": "1h"}
     await core.create(resource, {"metadata": {"name": "blue", "namespace": pool.namespace}, "spec": spec})
-    invalid_pods, create_informer = set(await pool.pods(blocked)), InformerFactory.informer
+    protected_pods = set(await pool.pods(blocked))
 
-    def with_check(factory: InformerFactory, watched: Resource, **arguments: Any) -> Any:
-        return create_informer(factory, watched, checks=[checks.known_bad(invalid_pods)], **arguments)
-
-    async def operate(*more: dict[str, Any]) -> None:
-        may_patch = {"apiGroups": [""], "resources": ["nodes"], "verbs": ["patch"]}
-        account = await core.account(*map(may_read, (resource, NODES, PODS)), may_patch, *more)
-        api, options = await core.api_client(kubeconfig=account), InformerOptions(registry=CollectorRegistry())
+    async def operate(without: str = "") -> None:
+        api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, without=without)
+        options = InformerOptions(registry=CollectorRegistry())
         manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
         await program.run(manager, resource)
 
     async def states_become(*expected: str | None) -> None:
         async def reached() -> bool:
             nodes = [await core.get(NODES, name) for name in (blocked, cordoned)]
-            return tuple(node["metadata"]["annotations"].get(program.STATE) for node in nodes) == expected
+            return tuple(drained_condition(node).get("reason") for node in nodes) == expected
 
         await wait_until(reached)
+
+    async def is_released() -> bool:
+        nodes = [await core.get(NODES, name) for name in (blocked, cordoned)]
+        return not any(program.SINCE in node["metadata"]["annotations"] for node in nodes)
 
     async def logs(text: str) -> None:
         async def is_logged() -> bool:
@@ -145,23 +137,23 @@ async def test_maintenance_survives_several_faults(
 
         await wait_until(is_logged)
 
-    monkeypatch.setattr(InformerFactory, "informer", with_check)
-    may_evict = {"apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"]}
-    async with running(operate()):
+    async with running(operate(without="pods/eviction")):
         await logs('cannot create resource "pods/eviction"')
-        await states_become("draining", "draining")
-    async with running(operate(may_evict)):
-        await states_become("draining", "drained")
+        await states_become("DrainBlocked", "DrainBlocked")
+    async with running(operate()):
+        await states_become("DrainBlocked", "Drained")
 
     await core.patch(resource, "blue", {"spec": {"drainTimeout": "1"}}, namespace=pool.namespace)
     await pool.allow("db", 1)
-    async with running(operate(may_evict)):
+    async with running(operate()):
         await logs("spec.drainTimeout")
         await asyncio.sleep(3)  # for a pass
-        assert (await pool.cordoned(blocked), set(await pool.pods(blocked))) == (True, invalid_pods)
+        assert (await pool.cordoned(blocked), set(await pool.pods(blocked))) == (True, protected_pods)
         await core.patch(resource, "blue", {"spec": spec}, namespace=pool.namespace)
-        await states_become("drained", "drained")
+        wait = ["--for=condition=Drained", f"--timeout={GIVE_UP_SECONDS}s"]
+        await core.kubectl("wait", "node", f"--selector={pool.namespace}.test/pool=blue", *wait)
         assert await pool.pods(blocked, cordoned) == {}
         await core.request("DELETE", resource.path(pool.namespace, "blue"))
-        await states_become(None, None)
+        await states_become("NotRequested", "NotRequested")
+        await wait_until(is_released)
     assert (await pool.cordoned(blocked), await pool.cordoned(cordoned)) == (False, True)

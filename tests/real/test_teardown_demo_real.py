@@ -1,4 +1,4 @@
-"""The commands of docs/index.md. They create the NodePool CRD, so they need a control plane of their own."""
+"""The commands in the docstring of teardown.py. They create the NodePool CRD, so they need their own control plane."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ import os
 import re
 import shlex
 import sys
+import textwrap
 from collections.abc import Iterator
 
 import pytest
 
-from tests.docs.pages import ROOT, blocks
+from tests.docs.pages import ROOT, load
 from tests.real.clusters import GIVE_UP_SECONDS
 from tests.real.servers import OwnServer, own_server
 
@@ -20,7 +21,7 @@ pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[OwnServer]:
-    """Take the place of the page's first and last block, which start and remove the control plane."""
+    """Take the place of the docstring's first and last block, which start and remove the control plane."""
     with own_server("cluster") as server:
         monkeypatch.chdir(ROOT)
         monkeypatch.setenv("KUBECONFIG", str(server.directory / "kubeconfig"))
@@ -29,11 +30,11 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[OwnServer]:
 
 
 async def test_commands_lead_to_the_output_on_the_page(server: OwnServer) -> None:
-    """When a user runs the page's commands, it should print the page's output and cordon only the valid pool's nodes.
+    """When a user runs the docstring's commands, it should print the docstring's output and cordon only the valid pool's nodes.
     If the CRD already exists, the commands should stop at the first one.
     """
-    _start, create, run, _stop = blocks("index", "sh")
-    (shown,) = blocks("index", "text")
+    blocks = re.findall(r"(?:^    .*\n)+", load("examples/teardown.py")["__doc__"], re.MULTILINE)
+    _start, create, run, shown, _stop = map(textwrap.dedent, blocks)
     async with server.cluster() as cluster:
         await cluster.shell(create)
         _python, *arguments = shlex.split(run)

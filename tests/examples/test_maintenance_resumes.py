@@ -1,15 +1,16 @@
-"""docs/examples/evict_all.py, when a blocked pod or its PDB changes."""
+"""docs/examples/maintenance.py, when a blocked pod or its PDB changes."""
 
 import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
 
-from informer.resources import PODS
+from informer.resources import NODES, PODS, VOLUME_ATTACHMENTS
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
-from tests.docs.pages import load
 from tests.docs.test_programs import pod
+from tests.docs.test_slow_nodes import manager
+from tests.examples.test_examples import drained_condition, example, running, use_virtual_clocks
 
 READY = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
 UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
@@ -19,7 +20,7 @@ RELABELLED = {"metadata": {"labels": {"app": "standby"}}}
 
 @pytest.fixture
 async def server():
-    async with FakeApiServer([PODS, BUDGETS]) as server:
+    async with FakeApiServer([NODES, PODS, BUDGETS, VOLUME_ATTACHMENTS]) as server:
         server.create(PODS, pod("a", "node-1") | READY)
         yield server
 
@@ -30,8 +31,20 @@ def protect(server, name="web", allowed=0):
 
 @asynccontextmanager
 async def evicting(server):
-    async with server.api_client() as api, asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(load("examples/evict_all.py")["evict_all"](api, ["node-1"]))
+    """Run the operator for node-1, and yield a task that ends once the node is reported as drained."""
+    program = example("maintenance")
+    use_virtual_clocks(vars(program))
+    server.add_resource(program.MAINTENANCES)
+    server.create(NODES, {"metadata": {"name": "node-1", "labels": {"pool": "a"}}})
+    spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "1h"}
+    server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
+
+    async def drained():
+        while drained_condition(server.get(NODES, "node-1")).get("status") != "True":  # noqa: ASYNC110 - no event tells
+            await asyncio.sleep(0.1)
+
+    async with server.api_client() as api, running(program.run(manager(api))), asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(drained())
         yield task
         task.cancel()
 
@@ -116,7 +129,7 @@ async def test_lagging_cache_causes_no_second_eviction(server):
             server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1, "disruptedPods": None}}, namespace="shop")
         await asyncio.wait([task], timeout=2)
         assert attempts(server) == ["a", "b", "c"]
-        assert task.done()
+        await asyncio.wait_for(task, 5)  # the Drainer polls once the watch has not shown an eviction for 5 s
 
 
 async def test_pod_that_another_client_has_replaced_is_tried_once(server):
@@ -137,11 +150,11 @@ async def test_pod_that_another_client_has_replaced_is_tried_once(server):
     assert [request.status for request in server.requests if request.name == "b"] == [429, 409]
 
 
-async def test_evict_all_logs_the_type_of_an_error(server, caplog):
-    """When a node has a pod without a controller, it should log the error with its type."""
+async def test_unmanaged_pod_blocks_the_drain(server):
+    """When a node has a pod without a controller, it should name the pod in the node's condition, and evict nothing."""
     server.patch(PODS, "a", {"metadata": {"ownerReferences": None}}, namespace="shop")
     async with evicting(server):
         await asyncio.sleep(5)
-    (line,) = caplog.messages
-    assert line.startswith("node-1: ValueError: ")
-    assert "shop/a" in line
+    condition = drained_condition(server.get(NODES, "node-1"))
+    assert (condition["reason"], attempts(server)) == ("DrainBlocked", [])
+    assert "shop/a" in condition["message"]
