@@ -53,10 +53,22 @@ class Context:
       listers.
     - A patch that replaces or removes a list fails with 409 Conflict if it would undo what another client has added to
       that list, or removed from it, since this reconcile read the object. `edit` changes a list without such conflicts.
+      If the reconcile has not read the object, the list is simply replaced.
     - A body may be a dict, an object of the Kubernetes client, or an instance of an attrs, dataclass, msgspec or
       pydantic class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. Any other
       value without a JSON form raises a TypeError that names the field. So do a plain `timedelta`, NaN and a
       `Condition`.
+    - A write carries the uid of the object being reconciled, or of the cached object, so that it does not change a
+      newer object with the same name. If the kind has no informer, or the cache already has the newer object, the
+      write does change it.
+    - A `uid` or `resourceVersion` in a patch's metadata is a precondition. A status patch is also accepted if the
+      newest version results from this reconcile's own write.
+    - An owner reference is never sent if that owner has been deleted or recreated, or is being deleted and would be a
+      new owner of an existing object. If no valid owner remains, the call fails with 409 Conflict, except in a
+      finalizer whose object still exists. An object that a finalizer creates during a foreground deletion gets its
+      reference once that cannot interrupt the cleanup. Until then, its owner lists it in an annotation
+      `kube-informer/dependents-…`.
+    - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 
     A singleton reconciles no particular object. In a singleton, `object`, `patch` and `patch_status` raise
     RuntimeError, `event` requires `about=`, new objects get no owner reference, and every write to a namespaced resource must name the namespace.
@@ -150,6 +162,10 @@ class Context:
             exact: Use optimistic concurrency. The patch carries a `resourceVersion` precondition, and fails with 409
                 Conflict if anyone else has changed the object since this reconcile read it. For a change that is based
                 on the stored object, such as a new list item, prefer `edit`, which retries a conflict by itself.
+                This reconcile's earlier patches cause no conflict, unless they patched the `scale` subresource.
+                Another client's write just before such a patch can look like the work of a mutating webhook, and then
+                causes a conflict only if this patch would overwrite it. After you pass the object to `wrote`, only
+                the changes since that write are detected.
 
         Returns:
             The object after the patch.
@@ -272,11 +288,16 @@ class Context:
         save the read as well, check a lister first. The call needs the RBAC verb `patch`, and also `list` if the
         resource has an informer, or `get` if it has none.
 
+        An informer's checks do not apply, so an edit without `model` can repair a quarantined object. Within one
+        `Manager`, the edits of one object take turns, so a stalled request delays the others. The metrics count an edit
+        as a `patch` or a `patch_status`.
+
         Args:
             resource: The resource of the object.
             name: The name of the object.
             change: A function that receives a private copy of the whole object, and returns that argument or a copy of
-                it. A field that it deletes or sets to None is removed. It must not be async. It must be idempotent,
+                it. A field that it deletes or sets to None is removed, but None in a dict inside a list is sent as
+                null. It must not be async. It must be idempotent,
                 because a call whose response is lost raises, and the retried reconcile then edits the object again.
             namespace: The namespace of the object. It defaults to that of the object being reconciled.
             model: A class to read the object into, as in `InformerFactory.informer`. Fields that it does not declare
@@ -470,7 +491,8 @@ class Context:
             resource: The resource of the object.
             name: The name of the object.
             operations: The operations, such as `{"op": "add", "path": "/spec/args/-", "value": "-v"}`. In a path,
-                write `~1` for a `/` within a key, and `~0` for a `~`. Values are encoded as in `apply`.
+                write `~1` for a `/` within a key, and `~0` for a `~`. Values are encoded as in `apply`, but a
+                MicroTime such as a Lease's `renewTime` needs `time.isoformat(timespec="microseconds")`.
             namespace: The namespace of the object. It defaults to that of the object being reconciled.
             subresource: `"status"` for paths that begin with `/status`, or `"scale"` for the path `/spec/replicas`.
 
@@ -545,7 +567,10 @@ class Context:
                 Once every reconciled object has applied its own fields, release the old ones by applying a body that
                 has only a name, with `owned=False` instead of `shared=True`.
             take_fields_of: Field managers, such as that of a previous operator, whose fields this operator takes over
-                first. Those of their fields that are not in the body are then removed, except for finalizers.
+                first. Those of their fields that are not in the body are then removed, except for finalizers. If the
+                server rejects the body, the fields are returned. If the process dies in between, they stay with this
+                operator. You can also name the API server's own managers: `before-first-apply`, which owns the fields
+                of an object that had no `managedFields`, and `ancient-changes`, which owns those of the oldest updates.
 
         Returns:
             The object after the apply. If the apply was a no-op, this is the cached object, which has no spec if the
@@ -602,7 +627,9 @@ class Context:
         than a minute apart, they are slowed down by exponential backoff. So create all missing objects in one
         reconcile. There is no backoff for replacing a deleted object that has lived for a few seconds, or for a
         generated name after an edit of the reconciled object's spec. To turn the backoff off, pass
-        `fight_backoff=False` when you register the function. If a generated name is taken, another is tried.
+        `fight_backoff=False` when you register the function. The backoff is no substitute for counting: it recognizes
+        only equal bodies, and each surplus object that is deleted permits a replacement. If a generated name is taken,
+        another is tried.
 
         A request can be stored although the call fails, for example by a timeout. If this process then creates an equal
         body for the same reconciled object, it reuses the generated name and returns the existing object, if there is
@@ -670,7 +697,8 @@ class Context:
 
         Raises:
             ApiError: The server rejected the request or did not respond in time. The status is 409 if the object no
-                longer has the given `resource_version`.
+                longer has the given `resource_version`. A 404 from a proxy or for a resource that is not served is
+                raised too, because the object may exist nevertheless.
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, or the object is someone else's.
             RetryError: The object belongs to another object with the name of the one being reconciled.
@@ -686,6 +714,9 @@ class Context:
 
     def wrote(self, resource: Resource, answer: Mapping[str, Any] | Any, /) -> None:
         """Report a write made with another client, so that the next reconcile waits until the caches have seen it.
+
+        An informer with a field selector is not waited for if the selector cannot be evaluated locally: if the server
+        computes the field, if the write used another API version, or if `answer` is not a dict.
 
         Args:
             resource: The resource that was written.

@@ -97,7 +97,9 @@ class Manager:
     ```
 
     To embed a manager in an application with its own lifecycle, such as a web server, call `start()` and `stop()`
-    instead of using `async with` and `run()`.
+    instead of using `async with` and `run()`. Only a manager in the main thread receives signals.
+
+    A new leader relists the informers of `factory`, so that it sees the previous leader's last writes.
 
     Attributes:
         name: The operator's name.
@@ -114,7 +116,8 @@ class Manager:
             provider, never imports kubernetes-asyncio, and starts in about half the memory. That import blocks the
             event loop, so if your operator does need the client, read `manager.api` before `run()`, or leave this False.
         host: The address on which the HTTP server listens, such as "127.0.0.1", or None for every interface. A
-            kubelet cannot probe a pod's own loopback address, so keep the default in an ordinary pod.
+            kubelet cannot probe a pod's own loopback address, so keep the default in an ordinary pod. With
+            `hostNetwork` it can, if you also set each probe's `httpGet.host`.
         port: The port on which `/livez`, `/readyz` and `/metrics` are served, or None for no HTTP server.
         grace_period: The number of seconds that reconciles may take to finish after SIGTERM or `stop()`. Keep it
             below the pod's `terminationGracePeriodSeconds`, which is 30 by default.
@@ -405,7 +408,9 @@ class Manager:
                 The warning can miss an informer that has a wrapper of your own.
             reconcile: A coroutine function that receives the object and a `Context`. It must be idempotent, and make
                 the actual state match the object's desired state, whatever has changed. It returns None, or a
-                `Requeue` that schedules another reconcile.
+                `Requeue` that schedules another reconcile. If it raises an `ExceptionGroup`, the most serious exception
+                decides the retry: an unexpected one, then an `ApiError`, a conflict or `NotSyncedError`, the first
+                `RetryError`, and last a `TerminalError`.
             name: The controller's name in logs and metrics. The default is the resource's plural.
             workers: The maximum number of objects that are reconciled concurrently.
             timeout: The number of seconds after which a reconcile is cancelled and counts as failed.

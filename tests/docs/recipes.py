@@ -14,7 +14,7 @@ from attrs import frozen
 from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, Resource
-from informer.controller import Manager, Requeue
+from informer.controller import Manager
 from informer.testing import now
 from tests.controller.operating import CONFIG_MAPS, SECRETS
 from tests.docs.manifests import apply_a_file
@@ -57,19 +57,6 @@ class Scene:
 
     async def until_status(self, holds):
         await self.until(self.websites, lambda found: holds(found["shop"]["status"]))
-
-    def shorten_pauses(self):
-        """Return the pauses that the program asks for; it gets a tenth of a second each."""
-        asked = []
-
-        class Short:
-            @staticmethod
-            def after(seconds):
-                asked.append(seconds)
-                return Requeue.after(0.1)
-
-        self.names["Requeue"] = Short
-        return asked
 
 
 async def run(recipe, cluster, websites, directory):
@@ -124,22 +111,6 @@ async def call_a_driver(scene, register):
         assert [*connection.execute("SELECT * FROM domains")] == [(f"{scene.namespace}/shop", "shop.test")]
 
 
-async def check_each_object(scene, register):
-    pauses, known = scene.shorten_pauses(), set()
-    assert await scene.names["resolves"]("127.0.0.1")
-
-    async def resolves(domain):
-        return domain in known
-
-    scene.names["resolves"] = resolves
-    await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
-    register(scene.manager)
-    await scene.until_status(lambda status: status["conditions"][0]["status"] == "False" and len(pauses) > 3)
-    known.add("shop.test")
-    await scene.until_status(lambda status: status["conditions"][0]["status"] == "True")
-    assert set(pauses) == {300}
-
-
 async def poll_periodically(scene, register):
     scene.names["PERIOD_SECONDS"] = 2
     scene.names["datetime"] = SimpleNamespace(now=lambda _zone: now(), fromisoformat=datetime.fromisoformat)
@@ -181,11 +152,43 @@ async def write_to_another_namespace(scene, register):
     await scene.until(CONFIG_MAPS, lambda found: route not in found, gateway)
 
 
+async def leave_replicas_to_an_autoscaler(scene, deploy):
+    deployments = scene.manager.factory.informer(DEPLOYMENTS, namespace=scene.namespace)
+
+    async def reconcile(website, context):
+        labels = {"app": website.name}
+        pod = {"containers": [{"name": "web", "image": website["spec"]["image"]}], "nodeSelector": {"no": "node"}}
+        spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+        body = {"metadata": {"name": website.name}, "spec": spec}
+        await deploy(context, deployments, body, website["spec"].get("replicas"))
+
+    async def until_deployed(image, replicas):
+        def holds(found):
+            spec = found["shop"]["spec"]
+            return (spec["template"]["spec"]["containers"][0]["image"], spec["replicas"]) == (image, replicas)
+
+        await scene.until(DEPLOYMENTS, holds)
+
+    await scene.create(scene.websites, "shop", spec={"image": "v1", "replicas": 5})
+    scene.manager.controller(scene.manager.factory.informer(scene.websites), reconcile).owns(deployments)
+    await until_deployed("v1", 5)
+    await scene.patch(scene.websites, "shop", spec={"image": "v2", "replicas": None})
+    await until_deployed("v2", 5)
+    scale = {"spec": {"replicas": 7}}
+    await scene.cluster.patch(DEPLOYMENTS, "shop", scale, namespace=scene.namespace, subresource="scale")
+    await scene.patch(scene.websites, "shop", spec={"image": "v3"})
+    await until_deployed("v3", 7)
+    await scene.patch(scene.websites, "shop", spec={"replicas": 2})
+    await until_deployed("v3", 2)
+    await scene.cluster.delete(DEPLOYMENTS, "shop", namespace=scene.namespace)
+    await until_deployed("v3", 2)
+
+
 RECIPES = {
+    "writes: deploy": leave_replicas_to_an_autoscaler,
     "controller: ask_the_server": read_a_secret,
     "writes: register": apply_a_file,
     "controller: store_domains": call_a_driver,
-    "controller: check_domains": check_each_object,
     "controller: poll_websites": poll_periodically,
     "controller: watch_themes": react_to_another_kind,
     "writes: add_route_controller": write_to_another_namespace,

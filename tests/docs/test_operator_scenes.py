@@ -9,9 +9,9 @@ from informer import Shard
 from informer.checks import duration
 from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, DEPLOYMENTS, EVENTS, NAMESPACES, PODS, SECRETS
 from informer.testing import now
-from tests.controller.managing import Calls, named
+from tests.controller.managing import named
 from tests.controller.operating import WEBSITES
-from tests.docs.pages import blocks, load
+from tests.docs.pages import blocks
 from tests.docs.recipes import user
 from tests.docs.scenes import Change, Operator
 from tests.docs.tenants import publish_domains
@@ -134,34 +134,6 @@ class TestDnsRecords(Finalizing):
 
     def published(self):
         return self.records.values()
-
-
-class TestReleaseDomain(Websites):
-    """Both Websites were deleted while the operator was down."""
-
-    program = "controller: release_domain"
-    typos = (TYPO, Change(WEBSITES, "shop/a", {"spec": {"refresh": "1", "domain": 7}}))
-    edits = ()
-
-    def arrange(self):
-        super().arrange()
-        self.domains = {"a.test", "b.test", "other.test"}
-        for name in "ab":
-            self.server.patch(WEBSITES, name, {"metadata": {"finalizers": ["example.test/domain"]}}, namespace="shop")
-            self.server.delete(WEBSITES, name, namespace="shop")
-
-    def register(self, manager):
-        self.names["domains"] = self.domains
-        controller = manager.controller(manager.factory.informer(WEBSITES), Calls())
-        controller.finalizer("example.test/domain", self.names["release_domain"])
-
-    def check_safe(self):
-        assert "other.test" in self.domains
-
-    def check_site(self, name):
-        assert name not in self.objects(WEBSITES)
-        if f"{name}.test" in self.domains:
-            assert any(f"shop/{name}" in line and "not released" in line for line in self.output)
 
 
 class TestRoutes(Finalizing):
@@ -322,22 +294,6 @@ class TestSecrets(Websites):
         assert self.site(name)["status"]["user"] == ("b" if self.changed in self.edits else name)
 
 
-class TestPeriodicCheck(Websites):
-    program = "controller: check_domains"
-
-    def register(self, manager):
-        self.names["resolves"] = lambda domain: asyncio.sleep(0, domain != "new.test")
-        super().register(manager)
-
-    def check_site(self, name):
-        assert self.site(name)["status"]["conditions"][0]["status"] == str(self.domain(name) != "new.test")
-
-
-async def test_malformed_domain_does_not_resolve():
-    """When a domain cannot even be encoded for a DNS query, it should count as one that does not resolve."""
-    assert await load("controller: check_domains")["resolves"]("a..test") is False
-
-
 class TestPolling(Websites):
     program = "controller: poll_websites"
 
@@ -378,33 +334,6 @@ class TestExpiry(Websites):
 
     def check_site(self, name):
         assert (name in self.objects(WEBSITES)) == self.must_stay(name)
-
-
-class TestBackgroundLoops(Websites):
-    program = "controller: follow_each"
-
-    def arrange(self):
-        super().arrange()
-        self.server.create(WEBSITES, named("shop/closed"))
-        self.running = []
-
-    async def story(self):
-        await asyncio.sleep(10)
-        self.server.delete(WEBSITES, "closed", namespace="shop")
-
-    async def follow(self, key):
-        self.running.append(key)
-        try:
-            await asyncio.Event().wait()
-        finally:
-            self.running.remove(key)
-
-    def register(self, manager):
-        self.names["follow_each"](manager, manager.factory.informer(WEBSITES), self.follow)
-
-    def check_site(self, name):
-        assert self.running.count(f"shop/{name}") == 1
-        assert "shop/closed" not in self.running
 
 
 class TestListOfDomains(Websites):

@@ -55,8 +55,3 @@ def test_documented_blocking_test_passes() -> None:
     pytest.importorskip("kubernetes")
     with FakeApiServer() as server:
         program("testing", "test_a_pod_starts")["test_a_pod_starts"](server)
-
-
-async def test_documented_test_without_http_passes() -> None:
-    """When the example test with a `FakeListerWatcher` in docs/testing.md runs, it should pass."""
-    await program("testing", "test_pods_by_node")["test_pods_by_node"]()

@@ -1,7 +1,7 @@
 """The manual's examples of single writes, in the scenes of `scenes.py`."""
 
 from informer.checks import duration
-from informer.resources import CONFIG_MAPS, DEPLOYMENTS, NODES
+from informer.resources import CONFIG_MAPS, NODES
 from tests.controller.managing import named
 from tests.controller.operating import WEBSITES
 from tests.docs.scenes import Change, Operator
@@ -74,17 +74,6 @@ class TestAddAlias(WebsiteWrite):
             assert obj["spec"]["aliases"] == (["m", "api", "www"] if change in self.edits else ["m", "www"])
 
 
-class TestRecordDomain(WebsiteWrite):
-    program = "writes: record_domain"
-    edits = (Change(WEBSITES, "shop/a", {"status": {"domains": ["first.test"]}}),)
-
-    def check_object(self, obj, change):
-        if change in self.omissions:
-            assert "status" not in obj
-        else:
-            assert obj["status"]["domains"] == (["first.test", "old.test"] if change in self.edits else ["old.test"])
-
-
 class TestSetImage(WebsiteWrite):
     program = "models: set_image"
     edits = (Change(WEBSITES, "shop/a", {"spec": {"containers": [{"name": "log"}, {"name": "web", "args": ["-v"]}]}}),)
@@ -100,21 +89,6 @@ class TestSetImage(WebsiteWrite):
             assert obj["spec"]["containers"] == ([{"name": "log"}, web] if change in self.edits else [web])
 
 
-class TestReleaseNode(NodeWrite):
-    """In the edit, an administrator takes over the cordon."""
-
-    program = "writes: release_node"
-    edits = (Change(NODES, "a", {"metadata": {"labels": None}, "spec": {"unschedulable": True}}),)
-    omissions = (Change(NODES, "a", {"spec": {"taints": None}}), Change(NODES, "a", {"metadata": {"labels": None}}))
-
-    async def reconcile(self, obj, context):
-        await self.names["release_node"](context, obj.name)
-
-    def check_object(self, obj, change):
-        assert not obj["metadata"].get("labels")
-        assert obj["spec"].get("unschedulable", False) == (change in (*self.edits, self.omissions[1]))
-
-
 class TestRemoveTaint(NodeWrite):
     program = "writes: remove_taint"
     edits = (Change(NODES, "a", {"spec": {"taints": [{"key": "theirs"}, {"key": "ours"}]}}),)
@@ -124,20 +98,3 @@ class TestRemoveTaint(NodeWrite):
 
     def check_object(self, obj, change):
         assert obj.get("spec", {}).get("taints") == (None if change in self.omissions else [{"key": "theirs"}])
-
-
-class TestMakeRoom(Operator):
-    program = "writes: make_room"
-    resources = (NODES, DEPLOYMENTS)
-    edits = (Change(DEPLOYMENTS, "shop/web", {"spec": {"paused": True}}),)
-
-    def arrange(self):
-        self.server.create(NODES, {"metadata": {"name": "node-1"}})
-        self.server.create(DEPLOYMENTS, named("shop/web") | {"spec": {"replicas": 1, "paused": False}})
-
-    def register(self, manager):
-        manager.singleton(self.names["make_room"])
-
-    def check_done(self):
-        assert self.objects(NODES)["node-1"]["spec"] == {"unschedulable": True}
-        assert self.objects(DEPLOYMENTS)["web"]["spec"] == {"replicas": 3, "paused": self.changed in self.edits}

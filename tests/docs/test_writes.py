@@ -1,4 +1,4 @@
-"""Run the examples of writes.md and writes.md, and check that they do what the pages say."""
+"""Run the examples of writes.md, and check that they do what the page says."""
 
 from __future__ import annotations
 
@@ -44,19 +44,6 @@ async def test_add_alias_keeps_a_concurrently_added_item(server):
     async with operating(server, reconcile):
         await asyncio.sleep(2)
     assert server.objects(WEBSITES)[0]["spec"]["aliases"] == ["mine", "www"]
-
-
-async def test_make_room_cordons_the_node_and_scales_the_deployment(server):
-    """When `make_room` from docs/writes.md runs in a reconcile, it should cordon a node and scale a Deployment to three
-    replicas.
-    """
-    server.create(NODES, {"metadata": {"name": "node-1"}})
-    server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": 1}})
-    await once(server, lambda _, context: program("writes", "make_room")["make_room"](context))
-    assert [server.objects(one)[0]["spec"] for one in (NODES, DEPLOYMENTS)] == [
-        {"unschedulable": True},
-        {"replicas": 3},
-    ]
 
 
 async def test_patch_object_neither_creates_nor_adopts(server):
@@ -123,26 +110,6 @@ async def test_remove_taint_raises_if_the_taints_have_changed(server):
     with pytest.raises(ApiError, match=r"422.*operations\[0\]"):
         await once(server, lambda _, context: remove_taint(stale, context, "b"))
     assert server.objects(NODES)[0]["spec"]["taints"] == [b, c]
-
-
-@pytest.mark.parametrize("is_ours", [True, False])
-async def test_release_node_lifts_only_its_own_cordon(server, is_ours):
-    """When `release_node` from docs/writes.md runs, it should uncordon only a Node with its label, and remove that."""
-    names = program("writes", "release_node")
-    labels = {"zone": "a"} | ({names["CORDONED"]: ""} if is_ours else {})
-    server.create(NODES, {"metadata": {"name": "n", "labels": labels}, "spec": {"unschedulable": True}})
-    await once(server, lambda _, context: names["release_node"](context, "n"))
-    (node,) = server.objects(NODES)
-    assert (node["metadata"]["labels"], node["spec"]) == ({"zone": "a"}, {} if is_ours else {"unschedulable": True})
-
-
-async def test_record_domain_lists_each_domain_once(server):
-    """When a Website's domain changes, `record_domain` from docs/writes.md should list both domains in the status."""
-    async with operating(server, program("writes", "record_domain")["record_domain"]):
-        await asyncio.sleep(1)
-        server.patch(WEBSITES, "a", {"spec": {"domain": "b.test"}}, namespace="shop")
-        await asyncio.sleep(1)
-    assert server.objects(WEBSITES)[0]["status"] == {"domains": ["a.test", "b.test"]}
 
 
 async def test_set_image_keeps_the_rest_of_the_list(server):

@@ -8,6 +8,7 @@ import json
 import logging
 import os
 import re
+import shlex
 import ssl
 import sys
 import uuid
@@ -420,3 +421,19 @@ async def test_handing_replicas_to_an_autoscaler_never_scales_down(core: Cluster
     assert await replicas_after(3) == [3]
     await place.delete(DEPLOYMENTS, "shop")
     assert [await replicas_after(2), await replicas_after(2)] == [[1], [2]]
+
+
+async def test_autoscaler_recipe_leaves_someone_elses_deployment(core: Cluster, place: Place):
+    """When another client has applied a Deployment of the same name without `replicas`, `deploy` from docs/writes.md
+    should raise and leave that Deployment unscaled.
+    """
+    deploy = program("writes", "deploy")["deploy"]
+    body = deployment(shop(pod={"nodeSelector": {"no": "node"}}))
+    manifest = json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", **body})
+    await core.shell(f"echo {shlex.quote(manifest)} | kubectl apply --server-side -n {place.name} -f -")
+    async with during_a_run(core.client, OWNERS, place.name, DEPLOYMENTS) as (context, manager):
+        deployments = manager.factory.informer(DEPLOYMENTS, namespace=place.name)
+        assert f"{place.name}/shop" in deployments.lister
+        with pytest.raises(ValueError, match="stays unchanged"):
+            await deploy(context, deployments, body, 0)
+    assert (await place.objects(DEPLOYMENTS))["shop"]["spec"]["replicas"] == 1
