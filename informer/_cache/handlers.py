@@ -87,6 +87,9 @@ class Registration(Protocol):
 
         The method does not wait if that would deadlock. That is the case inside the handler's own call, which is
         then its last one, and inside a call that the handler is waiting for, as when two handlers remove each other.
+
+        Stopping an informer does not wait for a callback that runs in a thread. Before you close something that such a
+        callback uses, call this method while the informer is still running, because it does not wait afterwards.
         """
         ...
 

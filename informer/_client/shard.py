@@ -35,6 +35,10 @@ class Shard:
     which some aggregated APIs return, all fall into the same shard. To change `total`, restart all replicas. Until
     the last one has restarted, an object may be handled by two replicas or by none.
 
+    On Kubernetes 1.36 with the feature gate `ShardedListAndWatch`, the API server sends each replica only its own
+    objects. Other servers send every object, and discarding an event costs at least two thirds of the CPU time of
+    processing it. There, sharding mainly reduces each replica's memory use and its number of reconciles.
+
     Attributes:
         index: The number of this shard, from 0 to `total - 1`.
         total: The number of shards.

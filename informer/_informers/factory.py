@@ -129,6 +129,12 @@ class InformerFactory:
     An unexpected exception in one informer stops all of them. Every informer runs in degraded mode: an object is
     quarantined if it is not valid JSON, or if a check, the model or `decode` rejects it.
 
+    If your own client has a custom aiohttp session, for example to add a gateway's header, every request uses that
+    session. That includes the Lease renewals of leader election, which still do not queue behind other requests.
+
+    A load balancer that verifies client certificates itself rejects an expired one without a 401, so
+    `on_unauthorized` is not called there. Renew such a certificate before it expires.
+
     Args:
         api_client: An `ApiClient` of `kubernetes_asyncio` or `kubernetes.aio`, or an API object such as `CoreV1Api`.
             The caller remains responsible for closing it.

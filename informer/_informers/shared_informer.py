@@ -646,6 +646,10 @@ class SharedInformer(Generic[T]):
     async def remove_namespace(self, namespace: str, /) -> None:
         """Stop watching a namespace. Handlers receive a delete for each of its objects.
 
+        To start without any namespace, create the informer with `namespace=["placeholder"]`, and remove that namespace
+        at once. It need not exist, and needs no RBAC permissions. The informer is then synced and empty. Logs and
+        `/readyz` keep showing its original namespaces.
+
         Args:
             namespace: The name of the namespace.
 

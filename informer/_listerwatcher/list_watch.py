@@ -67,6 +67,10 @@ class ListWatch:
     count as bugs and stop the informer, and so does a list or an event of the wrong shape. If a call is cancelled
     because it took too long, a warning names the function.
 
+    If a list has different objects with the same key, only the last one is cached, and the cache is incomplete until a
+    list has no such key. `ADDED` and `MODIFIED` are interchangeable. The result of the `metadata` function replaces a
+    column of that name.
+
     Args:
         resource: The name under which the objects appear in logs and metrics. It need not exist in any cluster.
         list_objects: A coroutine function that takes `ListOptions` and returns

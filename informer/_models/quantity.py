@@ -35,6 +35,9 @@ class Quantity(Decimal):
     `str()` returns the canonical form that the API server would store. As in Kubernetes, a value with more than nine
     decimal places is rounded away from zero to a multiple of `1n`. `**`, `divmod` and `round` return plain numbers.
 
+    As for any `Decimal`, `Quantity("300m") == 0.3` is False, so compare with `Quantity(0.3)`. Arithmetic is rounded to
+    1,000 significant digits.
+
     Args:
         value: A string such as `500m`, or a number.
 

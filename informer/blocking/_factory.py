@@ -36,6 +36,22 @@ class InformerFactory:
     Every informer runs in degraded mode: an object is quarantined if it is not valid JSON, or if a check, the model or
     `decode` rejects it.
 
+    The library imitates a client of the package `kubernetes` over its own connections, and uses its settings as
+    follows:
+
+    - The token, `default_headers` and `cookie` are read before each request, so the client's refresh hook and exec
+      plugin run as usual. Set a header value that is not ASCII as UTF-8 bytes.
+    - `ssl_ca_cert`, `cert_file` and `key_file` are read again when the files change.
+    - The other TLS and proxy settings are those from the client's creation. As in the client, a password in the proxy's
+      URL is ignored, so put it in `proxy_headers`.
+    - If `host` changes, requests fail, because a cache must not mix two clusters.
+    - `retries`, `connection_pool_maxsize`, `socket_options` and `keep_alive` are ignored.
+
+    It cannot imitate a SOCKS proxy, `proxy_ssl_context`, a host name in `assert_hostname`, a custom pool manager or SSL
+    context, or a client whose `call_api` is overridden or wrapped. Pass a plain `ApiClient(client.configuration)`
+    instead of the last. Patches of the package's own classes, such as tracing, do not see the library's requests. For a
+    `DynamicClient`, pass its `client` attribute.
+
     Args:
         client: An `ApiClient` of the package `kubernetes`, an API object such as `CoreV1Api`, or the result of
             `connect`. The caller remains responsible for closing it.
@@ -87,6 +103,13 @@ class InformerFactory:
 
         It may be called from any thread, from a handler and from a signal handler. It is idempotent, and is a no-op
         before the start and in a forked child.
+
+        It does not wait for your other threads. A loop over `changes()` ends after its current iteration, and a wait
+        that is in progress raises `InformerError`. A handler that is itself waiting, for example in `wait_until`, can
+        use up the whole timeout, or block `stop(timeout=None)` forever.
+
+        A non-daemon thread of your own keeps the informers working after the main thread has returned, except on Python
+        3.12.0 to 3.12.2, which cannot start threads at that point.
 
         Args:
             timeout: The maximum number of seconds to wait for the handlers, or None to wait indefinitely. A handler

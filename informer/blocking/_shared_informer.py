@@ -308,6 +308,9 @@ class SharedInformer(Generic[T]):
         time and in order. If it falls more than `InformerOptions.max_backlog` changes behind, the pending changes are
         merged by key. If a callback raises or calls `sys.exit()`, the error is logged and delivery continues.
 
+        If a lambda returns a coroutine, that coroutine never runs. The signature behind a `functools.wraps` decorator
+        is checked, so if your decorator supplies an argument, pass `lambda obj: decorated(obj)`.
+
         Args:
             on_add: Called with an object that is new, or that has recovered from quarantine.
             on_update: Called with the old and the new state. In a resync, both are the same object.

@@ -66,6 +66,10 @@ def wait_for(
     It also polls an API without resource versions, such as `metrics.k8s.io`. If there is a timeout, only success ends
     such a wait early: a missing object or an exception from the condition counts only at the timeout.
 
+    Each wait holds a connection, so use one informer for thousands of objects. If a wait has to poll, and
+    `ttlSecondsAfterFinished` removes a successful Job between two lists, it raises `WaitError` with the reason
+    `Deleted`.
+
     Args:
         client: An `ApiClient` of the package `kubernetes`, an API object such as `BatchV1Api`, or the result of
             `blocking.connect`.

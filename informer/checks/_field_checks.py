@@ -34,7 +34,11 @@ _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status
 
 
 class Check(Protocol):
-    """A function that validates one object. It must be synchronous and have no side effects."""
+    """A function that validates one object. It must be synchronous and have no side effects.
+
+    An object is validated whenever it changes, and again on every list. If the result depends on external state, call
+    `SharedInformer.relist` after that state has changed.
+    """
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
         """Return all problems of the object, or an empty iterable if it is valid."""

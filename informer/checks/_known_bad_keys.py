@@ -41,6 +41,10 @@ def known_bad(keys: Container[str], /, *, reason: str = "its key is among the kn
     keys after each list, and warns once about those that can never match, such as a key that lacks its namespace or
     ends in a line break. A container whose class defines its own `__contains__` is never iterated.
 
+    During an outage, an object whose key you have just added is still served, and `relist` waits. The same happens
+    while the keys make a list exceed `InformerOptions.max_bad`, which counts each namespace of a list of namespaces
+    separately.
+
     Args:
         keys: A set, or any other container that supports `in`. A key is `namespace/name`, or `name` for a
             cluster-scoped object. The lookup runs on the event loop for every object, so it must not block.

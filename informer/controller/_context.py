@@ -122,6 +122,12 @@ class Context:
 
         The CRD must enable the status subresource. A conflict with another writer is retried within the call.
 
+        An instance is compared with the object as this reconcile has read it, plus the fields that it has patched
+        since. A field that is equal in both keeps its stored value, even if another client has changed it. If you have
+        read the object several times, a copy that shares no nested instance with any read is compared with the last
+        one. Another class of a union removes the fields of the old class. Empty `conditions` erase nothing; to remove
+        all conditions, patch `{"conditions": None}`.
+
         Args:
             status: The fields of `status` to set. None removes a field, a map is merged into the stored map, and a list
                 replaces the stored list. To set only conditions, pass `{}`.
@@ -291,6 +297,11 @@ class Context:
         An informer's checks do not apply, so an edit without `model` can repair a quarantined object. Within one
         `Manager`, the edits of one object take turns, so a stalled request delays the others. The metrics count an edit
         as a `patch` or a `patch_status`.
+
+        With a `model`, a new part is written with its defaults, and another class of a union replaces the old part. An
+        instance keeps its undeclared fields if you rename or move it, whereas a copy or a new instance gets those of
+        the part that it replaces. Assigning its default to an absent field writes nothing, except in a pydantic model.
+        In a Struct with `omit_defaults`, assigning the default removes the field.
 
         Args:
             resource: The resource of the object.

@@ -52,9 +52,12 @@ def program(name: str, function: str) -> dict[str, Any]:
 
 
 def load(title: str) -> dict[str, Any]:
-    """Run a program such as `howto/create: register` or `examples/collector.py`, and return its names."""
+    """Run a program such as `howto/create: register` or `examples/collector.py`, and return its names.
+
+    The programs in `tests/docs/described/` follow advice that the manual gives in words.
+    """
     if title.endswith(".py"):
-        return _execute((DOCS / title).read_text(), title)
+        return _execute(((ROOT if title.startswith("tests/") else DOCS) / title).read_text(), title)
     return program(*title.split(": "))
 
 

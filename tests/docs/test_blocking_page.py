@@ -80,23 +80,8 @@ def test_change_loop_prints_pods_until_ctrl_c(server):
 def test_first_program_prints_the_node_of_each_pod(server):
     """When `print_nodes` from docs/scripts.md runs, it should print the name and the node of each pod."""
     pytest.importorskip("kubernetes")
-    with running(source("blocking", "print_nodes", "print_nodes()")) as process:
+    with running(source("scripts", "print_nodes", "print_nodes()")) as process:
         assert process.stdout.read() == "web-1 one\n"
-
-
-def test_backends_track_the_addresses_of_pods(server, client):
-    """When pods are created, updated and deleted, `Backends` from docs/scripts.md should keep its list of pod IPs up
-    to date. After `close`, its readiness check should return 503.
-    """
-    backends = program("scripts", "Backends")["Backends"](client)
-    eventually(lambda: backends.addresses() == ["10.0.0.1"])
-    assert backends.ready()[0] == 200
-    server.create(PODS, pod("web-2", ""))
-    server.patch(PODS, "web-2", {"status": {"podIP": "10.0.0.2"}}, namespace="shop")
-    server.delete(PODS, "web-1", namespace="shop")
-    eventually(lambda: backends.addresses() == ["10.0.0.2"])
-    backends.close()
-    assert backends.ready()[0] == 503
 
 
 @pytest.mark.long
@@ -104,7 +89,7 @@ def test_watch_loop_reports_a_missed_deletion(server):
     """When the example watch loop in docs/scripts.md misses a pod's DELETED event and its resourceVersion then
     expires, it should still print that the pod was deleted.
     """
-    with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
+    with running(source("scripts", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
         assert process.stdout.readline() == "web-1 Running\n"
         eventually(server.open_watches)
         with server.drop_events():

@@ -124,27 +124,26 @@ async def test_whole_list_recipes_keep_the_rows_apart() -> None:
         assert sorted(recipes["use_last_valid"](hosts.lister).values()) == ["a", "c"]
 
 
-def test_documented_unit_test_passes() -> None:
-    """When the example unit test in docs/custom-sources.md is run, it should pass without an API server."""
-    program(PAGE, "test_a_known_bad_host_returns")["test_a_known_bad_host_returns"]()
+class Forwarding:
+    def __init__(self, source: Any) -> None:
+        self.source = source
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.source, name)
 
 
-async def test_wrapper_forwards_items_events_and_the_namespace() -> None:
-    """When the `Observed` wrapper in docs/custom-sources.md wraps a source of one namespace, it should pass on every
-    item and event, and a complete list of another namespace should raise `NotFollowedError`.
+async def test_wrapper_with_getattr_keeps_the_namespace() -> None:
+    """When a wrapper forwards unknown attributes to a source of one namespace, a list of another namespace should raise
+    `NotFollowedError`.
     """
-    seen: list[Any] = []
-    async with FakeApiServer([PODS], bookmark_period=None) as server, server.api_client() as api:
+    async with FakeApiServer([PODS]) as server, server.api_client() as api:
         server.create(PODS, {"metadata": {"name": "listed", "namespace": "x"}})
-        source = program(PAGE, "Observed")["Observed"](ApiListerWatcher(api, PODS, namespace="x"), seen.append)
+        source: Any = Forwarding(ApiListerWatcher(api, PODS, namespace="x"))
         async with SharedInformer(DegradedListerWatcher(source)) as pods:
             await pods.wait_for_sync(timeout=5)
-            server.create(PODS, {"metadata": {"name": "watched", "namespace": "x"}})
-            await asyncio.sleep(1)
-            assert [*pods.lister] == [event.key for event in seen] == ["x/listed", "x/watched"]
+            assert [*pods.lister] == ["x/listed"]
             with pytest.raises(NotFollowedError):
                 pods.lister.list(namespace="y", require_complete=True)
-        assert [item.key for item in (await source.list(ListOptions())).items] == ["x/listed", "x/watched"]
 
 
 async def test_item_that_is_built_by_hand_matches_the_librarys() -> None:

@@ -25,11 +25,35 @@ PAGE = "degraded-mode"
 ROUTES = Resource("example.test", "v1", "routes", kind="Route")
 
 
+async def test_first_program_survives_an_invalid_node_pool(
+    capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When one NodePool is invalid, the first program should serve the other, log the page's error, and serve both
+    after the fix.
+    """
+    names = program(PAGE, "main")
+    resource = names["NODEPOOLS"]
+    async with FakeApiServer([resource]) as server:
+        for name, timeout in {"pool-a": "1", "pool-b": "10m"}.items():
+            pool = {"metadata": {"name": name, "namespace": "clusters"}, "spec": {"nodeDrainTimeout": timeout}}
+            server.create(resource, pool)
+        names["connect"] = server.api_client
+        running = asyncio.create_task(names["main"]())
+        await asyncio.sleep(1)
+        assert capsys.readouterr().out.splitlines() == ["quarantined clusters/pool-a", "serving clusters/pool-b"]
+        assert [f"ERROR {message}\n" for message in caplog.messages] == blocks(PAGE, "text")
+        server.patch(resource, "pool-a", {"spec": {"nodeDrainTimeout": "10m"}}, namespace="clusters")
+        await asyncio.sleep(1)
+        assert capsys.readouterr().out == "serving clusters/pool-a\n"
+        assert running.cancel()
+        await asyncio.wait([running])
+
+
 async def test_denylist_changes_reach_the_handlers_and_the_log(
     capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     """When the `set_known_bad` example in docs/degraded-mode.md adds a NodePool to a denylist and then removes it, the
-    informer should notify its handlers both times. The log should match the lines on that page.
+    informer should notify its handlers both times, and log both changes.
     """
     names = program("custom-sources", "node_pools")
     set_known_bad = program(PAGE, "set_known_bad")["set_known_bad"]
@@ -49,7 +73,13 @@ async def test_denylist_changes_reach_the_handlers_and_the_log(
     logged = [
         f"{record.levelname} {record.getMessage()}" for record in caplog.records if "pool-b" in record.getMessage()
     ]
-    assert logged == blocks(PAGE, "text")[1].splitlines()
+    assert logged == [
+        (
+            "ERROR NodePool clusters/pool-b cannot be read and is withheld: its key is among the known-bad keys."
+            " (no fix command: remove the key from the known-bad keys, then call relist())"
+        ),
+        "WARNING NodePool clusters/pool-b has recovered and is no longer withheld",
+    ]
 
 
 async def test_informer_hides_the_objects_listed_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
@@ -75,15 +105,21 @@ async def test_informer_hides_the_objects_listed_in_a_config_map(caplog: pytest.
     assert ("never match" in caplog.text, "handler" in caplog.text) == (False, False)
 
 
-async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptureFixture) -> None:
+async def test_malformed_keys_log_one_warning(caplog: pytest.LogCaptureFixture) -> None:
     """When an informer's denylist of `namespace/name` strings has entries that lack a namespace or end in a newline,
-    the informer should log the warning shown in docs/degraded-mode.md. Such entries can never match.
+    the informer should name them in one warning. Such entries can never match.
     """
     names = program("custom-sources", "node_pools")
     async with FakeApiServer([names["NODEPOOLS"]]) as server, server.api_client() as api:
         async with names["node_pools"](api, "clusters", {"pool-b", "clusters/pool-b\n"}) as pools:
             await pools.wait_for_sync(timeout=5)
-    assert [f"WARNING {message}\n" for message in caplog.messages] == [blocks(PAGE, "text")[2]]
+    assert caplog.messages == [
+        (
+            "these known-bad keys can never match an object of nodepools.v1beta1.hypershift.openshift.io, so they"
+            " quarantine nothing: 'clusters/pool-b\\n' has surrounding whitespace or an unprintable character;"
+            " 'pool-b' has no namespace (write namespace/name)"
+        )
+    ]
 
 
 async def test_informer_recovers_once_few_enough_objects_are_marked_invalid() -> None:

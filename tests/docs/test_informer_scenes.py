@@ -45,7 +45,7 @@ class TestIndexes(Example):
     async def run(self):
         async with InformerFactory(self.api) as factory:
             self.pods = factory.informer(PODS)
-            self.by_node, _ = self.names["index_pods"](self.pods)
+            self.by_node = self.names["index_pods"](self.pods)
             await factory.stopped()
 
     def check_others(self):

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from eviction import Drainer, EvictionMetrics, EvictionThrottle
-from informer import InformerFactory
+from informer import InformerFactory, readiness
 from informer.controller import LeaderElector, NotLeaderError
 from informer.resources import EVENTS, LEASES, NODES
 from informer.testing import FakeApiServer, faults, match
@@ -104,6 +104,24 @@ async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch)
     assert [one.path for one in [*management.requests, *east.requests] if "/leases" not in one.path] == []
 
 
+async def test_informer_without_namespaces_is_ready_and_can_get_one(management):
+    """When its placeholder namespace is removed at once, an informer should be ready without any request, and its
+    controller should reconcile the objects of a namespace that is added later.
+    """
+    add_machine(management, "n0")
+    calls = Calls()
+    async with managing(management.api_client()) as manager:
+        machines = manager.factory.informer(MACHINES, namespace=["placeholder"])
+        await machines.remove_namespace("placeholder")
+        manager.controller(machines, calls)
+        await asyncio.sleep(3600)
+        assert (len(machines.lister), machines.health.state, readiness(machines)[0]) == (0, "live", 200)
+        assert [request for request in management.requests if request.namespace == "placeholder"] == []
+        await machines.add_namespace("default", timeout=10)
+        await asyncio.sleep(1)
+    assert calls == ["default/n0"]
+
+
 async def test_kubeconfig_warning_names_the_workload_cluster(management, east, tmp_path, monkeypatch, caplog):
     """When `connect` warns about a workload cluster's kubeconfig in `main`, it should name that cluster's server."""
     write(tmp_path / "east", east.url, me={"token": "a-token", "exec": {"apiVersion": V1, "command": "login"}})
@@ -130,8 +148,8 @@ async def test_context_uses_the_managers_cluster(management, east):
     assert (names(management, NODES), names(east, NODES)) == (set(), {"n0"})
 
 
-async def test_another_factory_delays_neither_controllers_nor_readiness(management, east):
-    """When a watched informer of another factory cannot sync, it should reconcile at once, and be ready."""
+async def test_another_cluster_delays_neither_controllers_nor_readiness(management, east):
+    """When a watched informer of another cluster cannot sync, it should reconcile at once, and be ready."""
     east.faults.add(match(), faults.NoAnswer(), times=None)
     add_machine(management, "n0")
     calls = Calls()

@@ -96,7 +96,7 @@ class TestCompleteOperator(Websites):
 
 
 class TestShards(Websites):
-    program = "informer: share"
+    program = "tests/docs/described/shards.py"
 
     async def run(self):
         self.names["Shard"] = SimpleNamespace(from_hostname=lambda _count: Shard(0, 1))
@@ -368,7 +368,7 @@ class TestListOfDomains(Websites):
 
 
 class TestDomainsOfTenants(TestListOfDomains):
-    program = "informer: next_domains"
+    program = "informer: follow"
     resources = (WEBSITES, CONFIG_MAPS, NAMESPACES)
 
     def arrange(self):

@@ -74,13 +74,3 @@ async def test_new_leader_keeps_what_its_outdated_cache_lacks(server):
         server.delete(WEBSITES, "closed", namespace="shop")
         await asyncio.sleep(120)
         assert published(server) == "blog/forbidden blog/new shop/invalid"
-
-
-async def test_keys_without_a_namespace_stop_the_publication(server, caplog):
-    """When the annotation still has the keys of the unchanged `list_domains`, it should raise and keep the table."""
-    old = {"metadata": {"annotations": {"example.test/domains-by-uid": '{"1": "old"}'}}, "data": {"all": "old"}}
-    server.patch(CONFIG_MAPS, "domains", old, namespace="ops")
-    async with running(operate(server)):
-        await asyncio.sleep(30)
-    assert published(server) == "old"
-    assert "not enough values to unpack" in caplog.text

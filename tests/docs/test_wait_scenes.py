@@ -39,7 +39,7 @@ class TestWaitForPods(Example):
 
 
 class TestRolloutOperator(Operator):
-    program = "scripts: add_website_controller"
+    program = "tests/docs/described/rollout_operator.py"
     resources = (WEBSITES, DEPLOYMENTS)
     checks = ((WEBSITES, checks.of_type("spec.image", "string")),)
     typos = (Change(WEBSITES, "shop/a", {"spec": {"image": 1}}),)
@@ -49,6 +49,9 @@ class TestRolloutOperator(Operator):
     def arrange(self):
         for name in "ab":
             self.server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"image": "web:1"}})
+
+    def register(self, manager):
+        self.names["add_website_controller"](manager)
 
     async def story(self):
         while "b" not in self.objects(DEPLOYMENTS):  # noqa: ASYNC110 - on virtual time

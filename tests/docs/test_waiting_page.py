@@ -12,7 +12,7 @@ from informer.resources import DEPLOYMENTS, JOBS, PODS
 from informer.testing import FakeApiServer
 from tests.controller.managing import Calls
 from tests.controller.operating import EVENTS, WEBSITES, operating, website
-from tests.docs.pages import blocks, program
+from tests.docs.pages import blocks, load, program
 from tests.waits.objects import COMPLETE, FAILED, condition, job, now, set_status
 
 DONE = {"observedGeneration": 1, "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1, "conditions": None}
@@ -121,10 +121,10 @@ async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
 
 
 async def test_website_condition_tracks_the_rollout() -> None:
-    """When a Deployment's rollout gets stuck and later completes, the example controller in docs/scripts.md should
+    """When a Deployment's rollout gets stuck and later completes, a controller that calls `rolled_out` should
     report "ProgressDeadlineExceeded" and then "RolledOut" in a status condition of its Website custom resource.
     """
-    add_website_controller = program("scripts", "add_website_controller")["add_website_controller"]
+    add_website_controller = load("tests/docs/described/rollout_operator.py")["add_website_controller"]
     async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:
         server.create(WEBSITES, website(image="web:1"))
 

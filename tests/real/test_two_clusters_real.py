@@ -144,7 +144,7 @@ async def test_main_releases_a_machine_after_its_drain(management, pool, node, w
     async def is_released():
         return not (await management.request("GET", MACHINES.path("default")))["items"]
 
-    start = partial(load_main(monkeypatch)["main"], ["lost", "default"], account.parent, switch_off)
+    start = partial(load_main(monkeypatch)["run"], ["lost", "default"], account.parent, switch_off)
     await restart_while_blocked(start, pool, node, workload_server, caplog, is_released)
     assert pods_at_switch_off == {"default/m": {}}
     assert "disruption budget db" in await management.kubectl("get", "events", "-n", "default")

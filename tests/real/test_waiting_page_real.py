@@ -11,7 +11,7 @@ from informer import InformerFactory, WaitError, connect
 from informer.conditions import pod_ready
 from informer.controller import Manager
 from informer.resources import DEPLOYMENTS, JOBS, PODS
-from tests.docs.pages import program
+from tests.docs.pages import load, program
 from tests.real.clusters import GIVE_UP_SECONDS
 from tests.real.waiting import PATIENCE_SECONDS, Stage, staged
 
@@ -80,10 +80,10 @@ async def test_pod_wait_ignores_terminating_and_completed_pods(
 
 
 async def test_operator_condition_tracks_the_rollout(core_kubeconfig: Path) -> None:
-    """When a Deployment's rollout gets stuck and later recovers, the example operator in docs/scripts.md should report
+    """When a Deployment's rollout gets stuck and later recovers, an operator that calls `rolled_out` should report
     each change in a status condition of the custom resource that owns the Deployment.
     """
-    operator, check = program("scripts", "add_website_controller"), program("scripts", "check_rollout")
+    operator, check = load("tests/docs/described/rollout_operator.py"), program("scripts", "check_rollout")
     async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
         check["wait_for"] = in_namespace(stage, check["wait_for"])
         websites = operator["WEBSITES"] = await stage.cluster.widgets()

@@ -16,7 +16,7 @@ import pytest
 from informer import Duration, QuarantinedError, SyncError, WaitError, wait_for_deletion
 from informer.conditions import has_condition, job_succeeded, pod_ready, pod_succeeded, rolled_out
 from informer.resources import DEPLOYMENTS, JOBS, PODS, STATEFUL_SETS
-from tests.docs.pages import program
+from tests.docs.described.rollback_step import wait_for_step
 from tests.real.clusters import GIVE_UP_SECONDS, may_read
 from tests.real.waiting import PATIENCE_SECONDS, Stage, staged
 
@@ -355,7 +355,6 @@ async def rollback_leaves_a_pod_below_the_partition(stage: Stage) -> None:
 
 @scene
 async def partition_is_rolled_back_step_by_step(stage: Stage) -> None:
-    wait_for_step = program("scripts", "wait_for_step")["wait_for_step"]
     await canary(stage, "stepwise", 1)
     for ordinal, expected in ((2, ["none", "v2", "none"]), (1, ["none"] * 3), (0, ["none"] * 3)):
         await stage.update(STATEFUL_SETS, "stepwise", "none", **partition(ordinal))

@@ -55,6 +55,16 @@ async def connect(
     keeps using its newer tokens, and writes them to the file at the next renewal. If you close the client during a
     renewal, it waits up to 5 s for the issuer's response, so that the new tokens are not lost.
 
+    A request that gets a 401 is retried once if new credentials are available. Changes to the kubeconfig take effect
+    only while the context names the same server, and a `token` that is replaced with a JWT for another subject is
+    ignored. A `copy.deepcopy` of `api.configuration` receives renewed tokens until you give it another `host` or token.
+    `KUBECONFIG` may name a pipe, as in `KUBECONFIG=<(sops -d cluster.yaml)`.
+
+    To run a command in a pod, use kubernetes-asyncio's `WsApiClient(api.configuration)`, which gets the most recently
+    renewed credentials. It does not support `proxy-url`, `tls-server-name` or impersonation. If the kubeconfig has
+    `as`, it gets no credentials, because it would act with the real user's permissions. With `readOnlyRootFilesystem`
+    and inline certificates, it needs an `emptyDir` volume at `/tmp`.
+
     Args:
         kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
             `~/.kube/config` are read. If neither they nor `context` select a context, a pod uses its service
