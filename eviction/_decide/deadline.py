@@ -49,6 +49,10 @@ class Deadline:
     Store the start time of the drain in an API object, so that the deadline survives a restart. Once created, a
     `Deadline` uses the monotonic clock, so changes of the wall clock do not affect it.
 
+    A controller learns of a deadline only from the requeue that the reconcile function returns. That delay starts once
+    the function has returned and the caches have seen its writes, so compute the requeue last. If the function raises
+    an exception, or another client keeps reverting its write, the controller's backoff applies, even past the deadline.
+
     Check `expired` before you ask a throttle for a permit. Otherwise a throttled node would hide an expired
     deadline.
 

@@ -53,6 +53,9 @@ class PassResults:
     a delay of 30 seconds that was reported 20 seconds ago has 10 seconds left. If one part of the pass raises an
     exception, the other parts still run, and the failed part gets a requeue of its own.
 
+    If the instance is created after the pass has begun, `floor` or a controller's backoff can delay the next pass for a
+    deadline that expired in the meantime.
+
     Each duration can be given in seconds or as a timedelta.
 
     Args:
@@ -104,6 +107,9 @@ class PassResults:
 
         Each exception is logged as one warning on the logger `eviction.drain`, with the source, the exception's type and
         text, and the file and line that raised it. The text is omitted in the reconcile of a sensitive resource.
+
+        A deadline that is created inside the block is unknown to `collect`, so after an exception it can be noticed up
+        to `retry_errors_in` late. To prevent that, call `add(source, Requeue.DONE, deadline=deadline)` before the work.
 
         Args:
             source: What identifies this part, such as the name of a node.

@@ -129,20 +129,29 @@ class Drainer:
             node's drain, and no further pod on that node is evicted.
         delete_emptydir_data: Also evict pods that have an `emptyDir` volume, whose data is then lost. Without this,
             such a pod fails the node's drain, and no further pod on that node is evicted.
-        pod_selector: A label selector, such as `app=web`. Only the pods that match it are evicted and waited for.
+        pod_selector: A label selector, such as `app=web`. Only the pods that match it are evicted and waited for. A pod
+            that stops matching stays on the node, even if a PDB has already rejected its eviction. After any other
+            response, the drain still removes the pod, because an admission webhook may have changed its labels. If a
+            pod that a PDB has rejected loses its controller together with its labels, it requires `force`.
         grace_period: The termination grace period in seconds for every evicted pod. By default, each pod gets its own
             `terminationGracePeriodSeconds`. In both cases 0 is treated as 1, because 0 would force-delete the pod. A
             pod that is already terminating keeps its original grace period on the kubelet (kubernetes#83916).
         last: A label selector for pods that are evicted only after all ordinary pods on their node are gone, such as a
-            storage plugin. Ordinary pods are those that neither this selector nor `critical_last` holds back.
+            storage plugin. Ordinary pods are those that neither this selector nor `critical_last` holds back. The wait
+            has no limit, but does not include the pods in `NodeProgress.left`, `unconfirmed` and `skipped`.
         critical_last: Evict pods of the priority classes `system-node-critical` and `system-cluster-critical` after the
             other pods on their node. They wait only while another pod is terminating or is expected to become
-            evictable, and for at most half of the time until the deadline.
+            evictable, and for at most half of the time until the deadline. Without a deadline, they wait until no other
+            pod on the node has been evicted for ten minutes, and none is still within its grace period.
         keep_one_ready: When the replicas of a workload are spread over several of the drained nodes, delay the eviction
             of its last ready pod until a replacement is ready. This is best effort and no substitute for a PDB. The
             wait ends if no replacement is created or can be scheduled. If the replacement does not become ready, it
             ends about a minute after the other replicas have terminated or after the last eviction of any pod,
-            whichever is later. It ends earlier if the pod needs the time to terminate before the deadline.
+            whichever is later. It ends earlier if the pod needs the time to terminate before the deadline, so with the
+            usual grace period of 30 s, the pod does not wait at all if 50 s or less remain. Once half of the time until
+            the deadline has passed, the pod waits only for the other replicas to terminate. A pod's workload is its
+            Deployment, or otherwise its controlling owner, so each ReplicaSet of an Argo Rollout counts as a separate
+            workload.
         ignore_daemonsets: Leave DaemonSet pods on the node. If False, such a pod fails the node's drain, as in kubectl.
             A running DaemonSet pod is never evicted.
         wait_for_volumes: After the pods are gone, wait until their volumes are detached from the node. The volumes of
@@ -331,7 +340,8 @@ class Drainer:
         """Give up the drain of a node, so that it no longer delays nodes that share a PodDisruptionBudget with it.
 
         The node stays cordoned, and a later `step` begins a new drain. An unknown node is ignored. A drain is also
-        given up automatically after ten minutes without a step.
+        given up automatically after ten minutes without a step. If a volume is still attached to a node that was
+        `done`, the new drain waits for that volume again.
 
         Args:
             node: The name of the node.

@@ -205,6 +205,8 @@ async def evict_node(
     cordon is evicted 30 s after the previous eviction. The throttle keeps these records until no call has needed them
     for five minutes. A later call begins a new drain, in which no existing pod counts as a replacement.
 
+    A running call goes on evicting pods unless you cancel its task. With a slow webhook, it can last for minutes.
+
     This does not cordon the node. After the deadline no request is sent, and requests that are in flight when it expires
     are cancelled. With a deadline the requeue is never `Requeue.DONE`, so stop calling once the node has no pods left,
     and decide what happens to the node once `deadline.expired` is true.

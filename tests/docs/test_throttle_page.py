@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from eviction import Deadline, EvictionThrottle, PassResults, Refusal, RefusalKind, Requeue, evict_node
-from informer import InformerFactory
+from informer import InformerFactory, checks
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
@@ -222,3 +222,15 @@ def test_guide_logs_the_text_of_the_clients_error(guide, caplog):
     guide.server.faults.add(match("list", PODS), faults.status_answer(403, "Forbidden", "cannot list pods"))
     assert guide.run(20) == {"blocked"}
     assert re.match(r"blocked: \w+: \(403\).*cannot list pods", caplog.messages[0])
+
+
+async def test_evict_once_evicts_a_quarantined_pod_that_it_is_given(server):
+    """When a pod is quarantined, the cache should omit it, and `evict_once` should evict it if given its `to_dict()`."""
+    evict_once, evictions = program("throttle", "evict_once")["evict_once"], FakeEvictions(server)
+    server.delete(BUDGETS, "web", namespace="shop")
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        lister = factory.informer(PODS, checks=[checks.known_bad({"shop/web-1"})]).lister
+        await factory.wait_for_sync(timeout=60)
+        assert not lister.list()
+        await evict_once(api, "node-1", [entry.to_dict() for entry in lister.withheld()])
+    assert evictions.evicted == ["shop/web-1"]

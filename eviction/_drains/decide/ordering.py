@@ -68,6 +68,8 @@ def latest_eviction_time(state: NodeState, pod: PodState) -> float:
     - The pod's grace period, plus 5 s.
     - Another half of that grace period, unless all other replicas have terminated within their grace period plus 5 s.
     - The longest grace period among the pods on the same node that must be evicted after this pod.
+
+    No time is reserved for finalizers, for detaching volumes, or for nodes that are still queued because of `parallel`.
     """
     grace_seconds = state.options.grace_seconds(pod.pod)
     reserved_seconds = grace_seconds + _REMOVAL_SECONDS
