@@ -32,9 +32,10 @@ ONE_SIDED = {
 }
 
 
-def documented(reference):
-    """The members of the three classes that a page of the reference promises, as `Class.member`."""
-    cells = dict(re.findall(r"^\| `(\w+)` \|.*\|(.*)\|$", page(f"reference/{reference}"), re.MULTILINE))
+def documented(heading):
+    """The members of the three classes that a section of the reference promises, as `Class.member`."""
+    section = page("reference").partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    cells = dict(re.findall(r"^\| `(\w+)` \|.*\|(.*)\|$", section, re.MULTILINE))
     return {f"{name}.{member}" for name in CLASSES for member in re.findall(r"`(\w+)`", cells[name])}
 
 
@@ -43,7 +44,7 @@ def both(member):
     return attrgetter(member)(informer), attrgetter(member)(blocking)
 
 
-MEMBERS = sorted(documented("blocking"))
+MEMBERS = sorted(documented("Programs without an event loop"))
 PROPERTIES = [member for member in MEMBERS if isinstance(both(member)[0], property)]
 METHODS = ["InformerFactory.__init__", *(member for member in MEMBERS if member not in PROPERTIES)]
 
@@ -104,7 +105,7 @@ def test_documented_asyncio_members_also_exist_in_the_blocking_api():
     """When a method or property of the asyncio informer API is documented, it should exist in the blocking API too, or
     be listed in ASYNCIO_ONLY.
     """
-    assert documented("cache") ^ set(MEMBERS) == ASYNCIO_ONLY.keys()
+    assert documented("Informers and caches") ^ set(MEMBERS) == ASYNCIO_ONLY.keys()
 
 
 def test_blocking_guide_lists_the_differences_from_asyncio():
