@@ -70,6 +70,17 @@ class Context:
       `kube-informer/dependents-…`.
     - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 
+    A write is skipped if a cache shows that it would be a no-op. If that cache is stale, the write waits for the reconcile
+    that the missing change triggers. A no-op is sent anyway in these cases:
+
+    - No informer of the `Manager` watches the object, or it is the `scale` subresource of a custom resource.
+    - It is the first apply after a restart, and either the cache has incomplete objects (`metadata_only=True` or
+      `managed_fields=False`), or the server stores a value differently, as `500m` for `cpu: 0.5`.
+    - The previous write got no response, or the cache lacks a state that this process has written or read.
+
+    If the server prunes a patched field and a mutating webhook changes the object on every write, each patch triggers
+    another reconcile. After two such patches, that patch is skipped for a minute, and the call returns normally.
+
     A singleton reconciles no particular object. In a singleton, `object`, `patch` and `patch_status` raise
     RuntimeError, `event` requires `about=`, new objects get no owner reference, and every write to a namespaced resource must name the namespace.
 

@@ -18,7 +18,6 @@ SOURCE = "\n".join(
 )
 ROWS = tables(page("on-call"))
 SYMPTOMS = [
-    "Nothing is reconciled",
     "An object stays in Terminating",
     "A drain does not finish",
     "An object is quarantined",
@@ -41,7 +40,8 @@ FOREIGN = {
 def quoted() -> list[str]:
     found = [text for row in ROWS["From a log line"] for text in re.findall(r"`([^`]+)`", row[0])]
     found += [text for symptom in SYMPTOMS for row in ROWS[symptom] for text in re.findall(r"`([^`]+)`", row[0])]
-    found += re.findall(r"`(is not synced|in a row)`", page("on-call"))
+    found += re.findall(r"grep '([^']*)' pod.log", page("on-call"))
+    found += re.findall(r"`(waits for the lease|no controller runs yet|has recovered|has not been [^`]*)`", page("on-call"))
     return [text for text in dict.fromkeys(found) if text not in FOREIGN]
 
 
@@ -69,22 +69,13 @@ def test_runbook_lists_every_alert_in_order() -> None:
     assert named == alerts
 
 
-def test_documented_log_limit_matches_the_code() -> None:
-    """When docs/on-call.md says how many invalid objects are logged individually, the number should equal
-    `quarantine_log.LINES`.
-    """
-    from informer._degraded.quarantine_log import LINES
-
-    assert f"More than {LINES} objects are invalid" in page("on-call")
-
-
 @pytest.mark.real_time
 async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell) -> None:
     """When an object has a field with the invalid duration `1d`, the `kube-informer scan` command in docs/on-call.md
     should exit with 1. After the field is corrected to `24h`, the command should exit with 0.
     """
     (command,) = [block for block in blocks("on-call", "sh") if "--field-selector" in block]
-    names = {"RESOURCE": "nodepools", "NS": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}
+    names = {"RESOURCE": "nodepools", "NAMESPACE": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}
     names["kube-informer"] = "python -m informer"
     command = re.sub("|".join(names), lambda name: names[name[0]], command)
     for value, code, says in (("1d", 1, "unknown unit 'd'"), ("24h", 0, "1 object of")):

@@ -107,7 +107,8 @@ async def test_scan_traces_a_logged_decoding_error_to_the_invalid_field(core: Cl
 
     if case["right_value"] is None:  # the CRD wants a date and the program a time
         (remove,) = [block for block in blocks("on-call", "sh") if '"remove"' in block]
-        names = {"NS": namespace or "default", "RESOURCE": str(resource), "NAME": "bad", "FIELD": case["bad_field"][5:]}
+        names = {"NAMESPACE": namespace or "default", "RESOURCE": str(resource), "NAME": "bad"}
+        names["FIELD"] = case["bad_field"][5:]
         await core.shell(re.sub("|".join(names), lambda name: names[name[0]], remove))
     else:
         (command,) = found["bad"][0]["commands"]
