@@ -13,10 +13,10 @@ from informer import DegradedListerWatcher, Quarantine, SharedInformer, wait_for
 from informer._core.logs import LOGGERS
 from informer.testing import FakeApiServer, faults, match
 from tests.core.logging_programs import THEIRS, factory_setting, handled_by, run_troubled_operator
-from tests.observability.test_logging_page import table
+from tests.observability.test_logging_page import documented_fields
 from tests.support import TIMEOUT_CHECK, WIDGETS, names, source
 
-FIELDS = [row[0].strip("`") for row in table("Field")]
+FIELDS = [*documented_fields()]
 
 
 def outline(records, *, without=""):

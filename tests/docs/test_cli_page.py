@@ -26,8 +26,8 @@ from tests.processes import finished, within
 
 pytestmark = pytest.mark.real_time
 
-SCAN, GATE, RULES, WATCH, DRAIN, DRAIN_GATE, *_ = blocks("cli", "sh")
-SCANNED, WATCHED, STILL_ATTACHED, *_ = blocks("cli", "text")
+SCAN, GATE, _, RULES, WATCH, DRAIN, DRAIN_GATE = blocks("cli", "sh")
+SCANNED, _, WATCHED, STILL_ATTACHED = blocks("cli", "text")
 CRD = nodepools_crd(nodeDrainTimeout={"type": "string", "pattern": "[a-z]$"})
 
 

@@ -41,7 +41,9 @@ def quoted() -> list[str]:
     found = [text for row in ROWS["From a log line"] for text in re.findall(r"`([^`]+)`", row[0])]
     found += [text for symptom in SYMPTOMS for row in ROWS[symptom] for text in re.findall(r"`([^`]+)`", row[0])]
     found += re.findall(r"grep '([^']*)' pod.log", page("on-call"))
-    found += re.findall(r"`(waits for the lease|no controller runs yet|has recovered|has not been [^`]*)`", page("on-call"))
+    found += re.findall(
+        r"`(waits for the lease|no controller runs yet|has recovered|has not been [^`]*)`", page("on-call")
+    )
     return [text for text in dict.fromkeys(found) if text not in FOREIGN]
 
 

@@ -33,6 +33,12 @@ def table(title: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 
 
+def documented_fields() -> dict[str, set[str]]:
+    """Each field of the page, with the loggers that set it."""
+    rows = [[re.findall(r"`([\w.]+)`", cell) for cell in row] for row in table("Field")]
+    return {name: set(row[1]) for row in rows for name in row[0]}
+
+
 def literal(node: ast.expr | None) -> str | None:
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else None
 
@@ -93,13 +99,13 @@ def test_page_lists_every_log_field_with_its_loggers() -> None:
             (logger,) = set(loggers(path)) or {GIVEN[path.name]}
             for name in names:
                 given.setdefault(name, set()).add(logger)
-    assert {row[0].strip("`"): set(re.findall(r"`([\w.]+)`", row[1])) for row in table("Field")} == given
+    assert documented_fields() == given
 
 
 def test_log_fields_do_not_collide_with_log_record_attributes() -> None:
     """When the library adds a field to a log record, it should not use a name that `logging` reserves."""
     own = set(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
-    assert own.isdisjoint(row[0].strip("`") for row in table("Field"))
+    assert own.isdisjoint(documented_fields())
 
 
 @pytest.mark.parametrize("word", ["first", "reminder", "recovered"])

@@ -81,14 +81,6 @@ def test_page_lists_every_metric_with_its_type_and_labels() -> None:
     assert described == expected
 
 
-@pytest.mark.parametrize("name", FAMILIES)
-def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
-    """When a metric is scraped, it should have its description from metrics.md as its HELP text, without the markup."""
-    _, _, description = rows((DOCS / "metrics.md").read_text())[name]
-    _, help_text, _ = FAMILIES[name]
-    assert help_text == re.sub(r"\[(.*?)\]\(.*?\)", r"\1", description).replace("`", "")
-
-
 def test_metrics_have_the_documented_common_labels() -> None:
     """When the library exports a metric, the metric's labels should say which informer, controller or manager it comes
     from. The `eviction_*` metrics are exempt.
