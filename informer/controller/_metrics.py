@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import weakref
 from collections import Counter as Tally
 from collections.abc import Callable, Iterator
@@ -153,7 +154,8 @@ def observing_manager(registry: CollectorRegistry, name: str) -> Iterator[None]:
         families.managers[name] -= 1
         if not families.managers[name]:
             del families.managers[name]
-            families.leader.remove(name)
+            if "PROMETHEUS_MULTIPROC_DIR" not in os.environ:  # That mode cannot remove a series, and would warn.
+                families.leader.remove(name)
 
 
 def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> None:
