@@ -47,7 +47,7 @@ def loggers(path: Path) -> Iterator[str]:
     """Names in `getLogger("…")`, `getLogger(__name__)` and `logger: str = "…"`."""
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "getLogger":
-            (argument,) = node.args
+            (argument,) = node.args or [None]  # The root logger has no name.
             if isinstance(argument, ast.Name) and argument.id == "__name__":
                 yield ".".join(path.relative_to(ROOT).with_suffix("").parts)
             elif name := literal(argument):

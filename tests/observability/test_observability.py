@@ -81,6 +81,13 @@ def test_page_lists_every_metric_with_its_type_and_labels() -> None:
     assert described == expected
 
 
+@pytest.mark.parametrize("name", FAMILIES)
+def test_help_text_is_a_sentence(name: str) -> None:
+    """When a metric is scraped, it should describe itself in its HELP text, to which docs/metrics.md refers."""
+    _, help_text, _ = FAMILIES[name]
+    assert re.fullmatch(r"[A-Z0-9].* .*\.", help_text)
+
+
 def test_metrics_have_the_documented_common_labels() -> None:
     """When the library exports a metric, the metric's labels should say which informer, controller or manager it comes
     from. The `eviction_*` metrics are exempt.
