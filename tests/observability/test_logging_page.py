@@ -21,7 +21,7 @@ SOURCES = [
     path
     for package in ("informer", "eviction")
     for path in sorted((ROOT / package).rglob("*.py"))
-    if not {"testing", "cli"} & set(path.parts)
+    if not {"testing", "_cli"} & set(path.parts)
 ]
 # A value that a user chooses; the module that logs with it does not know the name.
 GIVEN = {"quarantine_log.py": "informer.degraded"}
@@ -47,7 +47,7 @@ def loggers(path: Path) -> Iterator[str]:
     """Names in `getLogger("…")`, `getLogger(__name__)` and `logger: str = "…"`."""
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr == "getLogger":
-            (argument,) = node.args or [None]  # The root logger has no name.
+            (argument,) = node.args
             if isinstance(argument, ast.Name) and argument.id == "__name__":
                 yield ".".join(path.relative_to(ROOT).with_suffix("").parts)
             elif name := literal(argument):
