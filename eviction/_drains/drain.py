@@ -102,7 +102,7 @@ async def drain(
     Before this function returns, it checks the nodes that finished early. If a new pod has arrived on such a node and
     `timeout` has not expired, the node is drained again, up to three times. If the node has been uncordoned, it fails
     and is not cordoned again, unless this process has called `uncordon` for it, in which case it counts as drained.
-    A strict drain makes this check even after the timeout, for up to 2 s, and fails a node that has a new pod or that
+    This check can run for up to 2 s past the timeout. A strict drain then also fails a node that has a new pod or that
     cannot be read.
 
     If a PDB can never allow a disruption, the drain still sends one eviction request for each of its pods at the start.
