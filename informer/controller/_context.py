@@ -68,6 +68,7 @@ class Context:
       finalizer whose object still exists. An object that a finalizer creates during a foreground deletion gets its
       reference once that cannot interrupt the cleanup. Until then, its owner lists it in an annotation
       `kube-informer/dependents-…`.
+    - A name with a slash raises ValueError, and a name that is not a string raises TypeError.
     - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 
     A write is skipped if a cache shows that it would be a no-op. If that cache is stale, the write waits for the reconcile
@@ -500,6 +501,10 @@ class Context:
         get the same checks as in `patch_object`. An operation such as appending to a list is not idempotent, so check
         first whether it is needed. The call needs the RBAC verb `patch`.
 
+        Removing or replacing a list item by its index fails with 409 Conflict if another client has changed or moved
+        that item since this reconcile read it. A `test` of the item or a `resourceVersion` takes the place of that
+        check. A patch that is not idempotent is never resent after a 5xx response, so the call raises instead.
+
         `add` needs the parent to exist. If the object may have no labels yet, a merge patch is the easier way to set
         one. The API server departs from the RFC in two ways: `replace` adds a missing key, and a `test` for None passes
         if the key is missing.
@@ -565,8 +570,13 @@ class Context:
         from this body is removed. If another field manager owns a field in the body, the apply takes that field over.
         An existing object must be the operator's own, unless you pass `adopt` or `shared`.
 
-        An apply to the object being reconciled raises ValueError if it would change a list that has items and that
-        another field manager owns as a whole, such as a Node's taints. Use `edit` for that, or pass `adopt=True`.
+        The API server replaces an atomic list or map as a whole, so two kinds of apply raise ValueError rather than drop
+        what others have put there. Use `edit` for these, or pass `adopt=True`:
+
+        - An apply to the object being reconciled that would change another field manager's atomic list, such as a Node's
+          taints, or drop a key of its atomic map, such as a `nodeSelector`.
+        - A shared apply that would drop an item of another reconciled object, or of another client in someone else's
+          object.
 
         When an old version is removed from a CRD, the API server rejects every apply to an object whose `managedFields`
         still refer to that version. The call repairs those entries and then retries. To do so, it needs either an
@@ -578,10 +588,13 @@ class Context:
                 the object being reconciled.
             owned: Add an owner reference that makes the object being reconciled the controller, so that Kubernetes
                 deletes both together. If the body has `metadata.ownerReferences`, those are used instead.
-                False also removes an existing reference to the object being reconciled.
+                False also removes an existing reference to the object being reconciled, if the operator has set it.
             adopt: True takes over an existing object that is not the operator's own. Otherwise such an object stays
                 unchanged and the call raises ValueError, except that `shared=True` without `adopt` adds its fields to
-                any object, as long as that overwrites no field of another manager.
+                any object, as long as that overwrites no field of another manager. Such an apply does restore a field
+                that it alone has set since the operator started. True is also required to become the first owner of an
+                object that has shared fields of other reconciles, and, with `owned=False`, to replace the fields of
+                another reconciled object's child.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
                 fields to one object. No owner reference is added. To remove this reconcile's fields again, apply a body
                 that has only a name. Such an apply never creates the object. If you switch an existing object to
