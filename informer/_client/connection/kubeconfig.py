@@ -154,6 +154,9 @@ class _File(Fields):
         return [(name, item.get(kind, {})) for item in items if isinstance(name := item.get("name", ""), str)]
 
 
+_TOP_LEVEL_KEYS = frozenset(
+    {"apiVersion", "kind", "clusters", "users", "contexts", "current-context", "preferences", "extensions"}
+)
 _Kind = Literal["cluster", "user", "context"]
 _E = TypeVar("_E", bound=Entry)
 _F = TypeVar("_F", bound=Fields)
@@ -334,7 +337,8 @@ def _load(path: str) -> _File | None:
 def _parse(text: bytes | str, source: str) -> _File | str:
     """Return a parsed kubeconfig, or the reason why the text is not a kubeconfig. `source` names it in errors."""
     try:
-        content = _normalize(kube_yaml.load(text, TEXT_KEYS))
+        loaded = kube_yaml.load(text, TEXT_KEYS)
+        content = _normalize(loaded)
     except (ValueError, RecursionError) as error:
         raise plain_config_error(f"{source} is not YAML: {error}; fix or replace it") from None
     if content is None:  # The file is empty, or has only comments.
@@ -342,7 +346,12 @@ def _parse(text: bytes | str, source: str) -> _File | str:
     if not isinstance(content, dict):
         return "it holds no mapping"
     file = _convert(content, _File, source)
-    return "its kind is not Config" if file == _File() and content.get("kind", "Config") != "Config" else file
+    if file != _File() or content.get("kind") == "Config":
+        return file
+    if "kind" in content:
+        return "its kind is not Config"
+    # A saved message such as `error: Unauthorized` is a mapping too.
+    return file if _TOP_LEVEL_KEYS.issuperset(loaded) else "it has other fields, and no cluster, user or context"
 
 
 def _normalize(value: Any, key: str = "") -> Any:

@@ -137,7 +137,9 @@ async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> 
         assert api.configuration.verify_ssl
 
 
-@pytest.mark.parametrize("damage", ["base64", "manifest", "list", "false", "directory"])
+@pytest.mark.parametrize(
+    "damage", ["base64", "manifest", "list", "false", "directory", "message", "status", "empty field", "untyped"]
+)
 @pytest.mark.parametrize("others", [["production"], []], ids=["next file", "service account"])
 async def test_damaged_file_never_leads_to_another_cluster(
     pod: Path, monkeypatch: pytest.MonkeyPatch, damage: str, others: list[str]
@@ -148,6 +150,8 @@ async def test_damaged_file_never_leads_to_another_cluster(
         staging.mkdir()
     else:
         texts = {"base64": data(write(staging)), "manifest": "kind: Secret", "list": "[]", "false": "false"}
+        texts |= {"message": "error: Unauthorized", "status": '{"code": 401}', "empty field": "error:"}
+        texts |= {"untyped": "apiVersion: v1\ndata: {value: YQ==}"}
         staging.write_text(texts[damage])
     write(pod / "production", production={})
     monkeypatch.chdir(pod)
