@@ -53,6 +53,7 @@ _SEPARATOR: Final = re.compile(r"^---[^\S\r\n]*(#.*)?\r*\n\ufeff?", re.MULTILINE
 _GLUED_SEPARATOR: Final = re.compile(r"^---[^ \t\r\n]", re.MULTILINE)
 _ODD_SPACE: Final = re.compile(r"[\u00a0\u2000-\u200b\u202f\u205f\u3000]")
 _INDENTATION: Final = re.compile(r"[- ]{0,1000}")  # bounded, because every scalar of a line may be tested
+_COLON: Final = re.compile(r" *:")
 _DASH_OR_KEY: Final = re.compile(r"[-./\w]+:|-")
 _BASE64: Final = re.compile(r"([\w+/]{4})*+([\w+/]{2}==|[\w+/]{3}=)?", re.ASCII)
 # The parts of a message in which PyYAML's pure Python parser quotes the file. Its C parser never does.
@@ -242,7 +243,8 @@ def _naming_odd_spaces(events: Iterator[Any], text: str) -> Iterator[Any]:
             raise
     index = found.start()
     name = unicodedata.name(text[index]).lower()
-    problem = f"YAML does not read the {name} (U+{ord(text[index]):04X}) as a space; replace it with an ordinary space"
+    fix = "replace it with an ordinary space, or quote the text"
+    problem = f"YAML does not read the {name} (U+{ord(text[index]):04X}) as a space; {fix}"
     raise yaml.MarkedYAMLError(problem=problem, problem_mark=_mark(text, index))
 
 
@@ -252,6 +254,9 @@ def _odd_space_as_syntax(scalar: Any, text: str) -> re.Match[str] | None:
     if scalar.style or not scalar.value or not _INDENTATION.fullmatch(text, start.index - start.column, start.index):
         return None
     syntax = _DASH_OR_KEY.match(text, start.index)
+    is_item = text.endswith("- ", 0, start.index) and not _COLON.match(text, scalar.end_mark.index)
+    if is_item and not syntax:
+        return None  # like the value of a key, a string in a list may begin with any character
     return _ODD_SPACE.match(text, syntax.end() if syntax else start.index)
 
 

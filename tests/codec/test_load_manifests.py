@@ -150,8 +150,9 @@ def test_misencoded_file_is_refused_with_its_cause(content: bytes | str, message
 
 def test_no_break_space_in_a_value_is_kept() -> None:
     """When a value contains or starts with a no-break space, it should be returned unchanged."""
-    text = f'{YAML}spec:\n  a: 10\xa0km\n  b: \xa0x\n  c: |\n    \xa0y\n  d:\n  - "\xa0z"\n'
-    assert load_manifests(text)[0]["spec"] == {"a": "10\xa0km", "b": "\xa0x", "c": "\xa0y\n", "d": ["\xa0z"]}
+    text = f'{YAML}spec:\n  a: 10\xa0km\n  b: \xa0x\n  c: |\n    \xa0y\n  d:\n  - "\xa0z"\n  - \u3000z\n'
+    spec = load_manifests(text)[0]["spec"]
+    assert spec == {"a": "10\xa0km", "b": "\xa0x", "c": "\xa0y\n", "d": ["\xa0z", "\u3000z"]}
 
 
 def test_lone_surrogate_is_reported_by_position() -> None:
