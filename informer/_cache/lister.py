@@ -117,6 +117,8 @@ class Lister(Generic[T]):
 
     def _state_of(self, key: str) -> State[T]:
         """Return the state that would have an object with this key. Raise if it cannot be read."""
+        if not isinstance(key, str):
+            key = ""  # no object has this key either; `get` decides whether that is an error
         namespace = key.rpartition("/")[0]
         try:
             return self._states(namespace)[0]
@@ -200,8 +202,8 @@ class Lister(Generic[T]):
             NotSyncedError: The cache has not synced yet.
             NotFollowedError: The informer does not watch this namespace, the name lacks its namespace, or the key of
                 a cluster-scoped object has one. This is raised even if a default was given.
-            TypeError: The call looks like `get(namespace, name)`: the resource is namespaced, no namespace is given,
-                and the default is a string.
+            TypeError: `name` is neither a string nor None. Or the call looks like `get(namespace, name)`: the resource
+                is namespaced, no namespace is given, and the default is a string.
         """
         key = make_key(namespace, name) if namespace else name  # saves a call on this hot path
         only = self._only
@@ -217,6 +219,8 @@ class Lister(Generic[T]):
             quarantined = state.quarantined.get(key)
             if quarantined is not None:
                 raise QuarantinedError(quarantined.withheld.entry)
+        if not isinstance(name, str | None):  # None is an optional reference that is not set
+            raise wrong_type("name", name, "a string")
         if namespace and state.keys_lack_namespaces():
             return Lister.get(self, name, default)  # not `self.get`; see `list`
         # Otherwise `get("shop", "web")` would return the string "web" as if it were the object.
@@ -227,9 +231,8 @@ class Lister(Generic[T]):
             )
         self._misses.require_absent(key, state)
         if default is NO_DEFAULT:
-            shown = repr(key) if isinstance(name, str | int) else describe_argument(name)
             hint = "; it is namespaced: say get(name, namespace=…)" if self._misses.lacks_namespace(key, state) else ""
-            raise NotFoundError(f"no {self._resource} {shown} in the cache{hint}")
+            raise NotFoundError(f"no {self._resource} {key!r} in the cache{hint}")
         return default
 
     def last_valid(self, key: str, /) -> T | None:

@@ -33,7 +33,7 @@ class Misses:
         if not isinstance(key, str):
             return
         namespace, slash, name = key.partition("/")
-        if not slash:
+        if not slash or (not namespace and state.keys_have_namespaces()):  # `/name` has no namespace either
             if state.keys_have_namespaces() and is_possible_key(key):
                 raise self.bare_name(key)
         elif state.keys_lack_namespaces():
@@ -70,7 +70,7 @@ class Misses:
 
 def is_possible_key(key: str) -> bool:
     """Return whether an API server could have an object with this key, or with this name in some namespace."""
-    namespace, slash, name = key.rpartition("/")
-    if slash and not is_namespace_name(namespace):
+    namespace, _, name = key.rpartition("/")
+    if namespace and not is_namespace_name(namespace):
         return False
     return name not in ("", ".", "..")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from informer import IncompleteError, InformerError, NotFollowedError, NotFoundError, NotSyncedError
+from informer import IncompleteError, InformerError, NotFollowedError, NotSyncedError
 from informer._cache.lister import Lister
 from informer._cache.store import Cache
 from tests.support import WIDGETS, Bench, bad, good, obj
@@ -34,13 +34,13 @@ async def test_len_and_get_raise_after_a_blocking_informer_has_stopped(read) -> 
         read(lister)
 
 
-async def test_not_found_does_not_quote_an_object_passed_as_the_name() -> None:
-    """When `Lister.get` is mistakenly given a dict instead of a name, the NotFoundError should not quote the dict,
+async def test_error_does_not_quote_an_object_passed_as_the_name() -> None:
+    """When `Lister.get` is mistakenly given a dict instead of a name, the TypeError should not quote the dict,
     which may contain a password.
     """
     bench = Bench()
     await bench.relist()
-    with pytest.raises(NotFoundError) as caught:
+    with pytest.raises(TypeError, match="name must be a string") as caught:
         Lister(WIDGETS, {"": bench.cache}).get({"password": "hunter2"}, namespace="ns")
     assert "hunter2" not in str(caught.value)
 

@@ -90,8 +90,20 @@ def synced(factory):
 async def test_name_without_its_namespace_raises(synced, options, read):
     """When a cached or quarantined object is read without its namespace, it should raise and name the right call."""
     lister = await synced(CONFIG_MAPS, **options)
-    with pytest.raises(NotFollowedError, match=r"'web' has no namespace; use .*get\(name, namespace=…\)"):
-        read(lister, "web")
+    for key in ("web", "/web"):
+        with pytest.raises(NotFollowedError, match=rf"'{key}' has no namespace; use .*get\(name, namespace=…\)"):
+            read(lister, key)
+
+
+@pytest.mark.parametrize("namespace", [None, "shop", ["shop", "bank"]])
+async def test_name_that_is_no_string_raises(synced, namespace):
+    """When `get` is given an object or a tuple, it should raise, even with a default. None should be absent."""
+    lister = await synced(CONFIG_MAPS, namespace=namespace)
+    for name in (lister["shop/web"], ("shop", "web"), 5):
+        for where in ({}, {"namespace": "shop"}):
+            with pytest.raises(TypeError, match="name must be a string"):
+                lister.get(name, None, **where)
+    assert (lister.get(None, 0), lister.get(None, 0, namespace="shop")) == (0, 0)
 
 
 @each_read
@@ -113,9 +125,7 @@ async def test_listing_of_an_unwatched_namespace_raises(synced, namespace, listi
 
 
 @pytest.mark.parametrize("namespace", [None, "shop", ["shop"]])
-@pytest.mark.parametrize(
-    "key", ["shop/db", "", "..", "shop/", "bank/", "/web", "shop/a/b", "bank/a/b", "Not Valid/web"]
-)
+@pytest.mark.parametrize("key", ["shop/db", "", "..", "shop/", "bank/", "/", "shop/a/b", "bank/a/b", "Not Valid/web"])
 async def test_missing_or_impossible_name_is_absent(synced, namespace, key):
     """When a watched namespace lacks a name, or no object can have a key, it should be absent."""
     assert is_absent(await synced(CONFIG_MAPS, namespace=namespace), key)
