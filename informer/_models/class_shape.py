@@ -20,7 +20,7 @@ from informer._models import decode_errors
 from informer._models.expected import MISSING, object_problem
 from informer._models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
 from informer._models.keys import Field, KeyMatcher
-from informer._models.shapes import NULL, FastPaths, Shape, split_object, without_null
+from informer._models.shapes import NULL, FastPaths, Plain, Shape, split_object, without_null
 from informer._models.spelling import fold, missed_key, missing_field
 from informer._models.tags import Outline, Tag
 
@@ -84,7 +84,7 @@ class ClassShape(Shape):
             frozenset(keys.values()),
             frozenset(key for field, key in keys.items() if field.must_be_present),
             [
-                Tag(key, field.shape.literals, partial(find, field))
+                Tag(key, field.shape.literals, partial(find, field), isinstance(without_null(field.shape), Plain))
                 for field, key in keys.items()
                 if field.shape.literals
             ],

@@ -102,6 +102,7 @@ def describe(cls: type, local_classes: Mapping[str, type]) -> Description:
     """
     if is_generated(cls):
         return _describe_generated(cls)
+    declarations.refuse_pydantic_hooks(cls)
     if issubclass(cls, msgspec.Struct):
         return _describe_struct(cls, local_classes)
     if _is_typed_dict(cls):

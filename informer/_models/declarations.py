@@ -19,6 +19,8 @@ _META_CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_leng
 _JSON_TYPES = (str, int, float, bool, NoneType, Any, object)
 _JSON_LISTS = (list, abc.Sequence, abc.MutableSequence)
 _JSON_MAPS = (dict, abc.Mapping, abc.MutableMapping)
+# pydantic's metadata that neither restricts nor converts a value that is read, by class name.
+_IRRELEVANT_TO_READING = {"PlainSerializer", "WrapSerializer", "SerializeAsAny", "SkipValidation", "FailFast", "Unit"}
 # The results of `pydantic.Field`, `msgspec.field`, `attrs.field` and `dataclasses.field`, by package and class name.
 _FIELD_SPECIFIERS = {
     ("pydantic", "FieldInfo"),
@@ -44,7 +46,7 @@ def parts(hint: Any, _aliases: tuple[object, ...] = ()) -> Iterator[Any]:
     """Yield a hint and everything in it, including the metadata of `Annotated`. Classes are not entered."""
     yield hint
     origin = get_origin(hint) or hint
-    if origin is Literal:
+    if origin is Literal or is_json_value(origin):
         return
     if isinstance(hint, typing.NewType):
         yield from parts(hint.__supertype__, _aliases)
@@ -52,6 +54,11 @@ def parts(hint: Any, _aliases: tuple[object, ...] = ()) -> Iterator[Any]:
         yield from parts(origin.__value__, (*_aliases, origin))
     for argument in get_args(hint):
         yield from parts(argument, _aliases)
+
+
+def is_json_value(hint: Any) -> bool:
+    """Return whether a hint is pydantic's `JsonValue`, which accepts all JSON despite the metadata inside it."""
+    return is_alias(hint) and (hint.__module__, hint.__name__) == ("pydantic.types", "JsonValue")
 
 
 def is_msgspec_constraint(part: object) -> bool:
@@ -73,6 +80,8 @@ def refuse_pydantic_metadata(attribute: str, hint: Any) -> None:
 
 def _needs_pydantic(metadata: Any) -> bool:
     name = type(metadata).__name__
+    if name in _IRRELEVANT_TO_READING:
+        return False
     if name == "FieldInfo":
         changes_reading = metadata.validation_alias is not None or not metadata.is_required()
         return changes_reading or any(map(_needs_pydantic, metadata.metadata))
@@ -82,9 +91,31 @@ def _needs_pydantic(metadata: Any) -> bool:
         metadata, "__is_annotated_types_grouped_metadata__"
     ):
         return True
-    return name != "Unit" and any(
-        _identify(base) == ("annotated_types", "BaseMetadata") for base in type(metadata).__mro__
-    )
+    return any(_identify(base) == ("annotated_types", "BaseMetadata") for base in type(metadata).__mro__)
+
+
+def refuse_pydantic_hooks(cls: type) -> None:
+    """Raise `UnenforcedError` if a class whose constructor is not pydantic's has pydantic's validators or settings."""
+    if "__pydantic_validator__" in next(vars(base) for base in cls.__mro__ if "__init__" in vars(base)):
+        return
+    fix = "make the class a pydantic model, or decorate it with pydantic.dataclasses.dataclass"
+    for base in cls.__mro__:
+        for name in _pydantic_validators(base):
+            raise UnenforcedError(f"{cls.__name__}.{name}", "a validator of pydantic", fix)
+    for setting, value in getattr(cls, "__pydantic_config__", {}).items():
+        if setting.startswith(("str_", "alias_generator")) and value is not None and value is not False:
+            raise UnenforcedError(cls.__name__, f"pydantic's {setting}", fix)
+
+
+def _pydantic_validators(cls: type) -> Iterator[str]:
+    """Yield the names of the methods in the body of a class that have a decorator such as `field_validator`."""
+    for name, member in vars(cls).items():
+        is_decorated = _identify(type(member)) == ("pydantic", "PydanticDescriptorProxy")
+        if is_decorated and "Validator" in type(member.decorator_info).__name__:
+            yield name
+    # Once pydantic has inspected the class, it may have unwrapped the methods and listed them here.
+    for kind in ("field_validators", "model_validators", "validators", "root_validators"):
+        yield from getattr(vars(cls).get("__pydantic_decorators__"), kind, ())
 
 
 def refuse_field_specifier(attribute: str, default: object) -> None:

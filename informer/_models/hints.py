@@ -34,7 +34,17 @@ from informer._models.expected import LIST, OBJECT, UNSPECIFIED, any_of, of_hint
 from informer._models.keys import Field, KeyMatcher
 from informer._models.pydantic.models import PydanticShape, is_handled_by_pydantic, is_pydantic
 from informer._models.quantity_fields import QuantityText, decode_quantity_text
-from informer._models.shapes import Collection, Deferred, Leaf, LeafKeyedMap, Nullable, Plain, Shape, without_null
+from informer._models.shapes import (
+    Collection,
+    Deferred,
+    Leaf,
+    LeafKeyedMap,
+    Nullable,
+    Plain,
+    PlainWithTimes,
+    Shape,
+    without_null,
+)
 from informer._models.spelling import warn_of_timedelta
 from informer._models.type_variables import Bindings, bindings_by_class, type_arguments, unwrap
 from informer._models.unions import TaggedUnion, UntaggedUnion
@@ -92,7 +102,7 @@ class _Site:
 
     def refuse_constraints(self, constraints: _Constraints, hint: Any) -> None:
         if constraints:
-            fix = "check the value in __post_init__ or in a validator instead"
+            fix = "check the value in a validator, or in the __post_init__ of a dataclass or a Struct"
             raise UnenforcedError(self.name, f"msgspec.Meta on {getattr(hint, '__name__', hint)}", fix)
 
 
@@ -134,6 +144,8 @@ class ShapeBuilder:
         origin = get_origin(hint) or hint
         arguments = get_args(hint)
 
+        if declarations.is_json_value(hint):
+            return self._of(Any, site, constraints)
         if is_alias(origin):
             return self._alias(origin, type_arguments(hint, site.bindings), site, constraints)
         if isinstance(hint, typing.ForwardRef):
@@ -249,8 +261,6 @@ class ShapeBuilder:
             warn_of_timedelta(site.name)
         elif hint is datetime and all(constraint.tz is None for constraint in constraints):
             constraints = (*constraints, msgspec.Meta(tz=True))  # Go rejects a timestamp without a time zone
-        elif _is_fixed_tuple(hint):
-            hint = _with_time_zones(hint)
 
         constrained: Any = Annotated[(hint, *constraints)] if constraints else hint
         try:
@@ -261,7 +271,8 @@ class ShapeBuilder:
             raise
         except (TypeError, NameError) as error:
             raise site.error(str(error)) from None
-        return Plain(of_hint(hint), constrained, decode)
+        shape = PlainWithTimes if _is_tuple_with_times(hint) else Plain
+        return shape(of_hint(hint), constrained, decode)
 
     def _require_plain(self, hint: Any, site: _Site) -> None:
         """Raise TypeError if a hint contains a class that msgspec cannot read, or would not read by our rules."""
@@ -405,14 +416,14 @@ def _is_fixed_tuple(hint: Any) -> bool:
     return get_origin(hint) is tuple and bool(arguments) and arguments[1:] != (...,)
 
 
-def _with_time_zones(hint: Any) -> Any:
-    """Return a hint in which each `datetime` requires a time zone, unless it has constraints of its own."""
-    if hint is datetime:
-        return Annotated[datetime, msgspec.Meta(tz=True)]
-    origin: Any = Union if isinstance(hint, types.UnionType) else get_origin(hint)
-    if origin not in {Union, tuple, list, dict} or not get_args(hint):
-        return hint
-    return origin[tuple(map(_with_time_zones, get_args(hint)))]
+def _is_tuple_with_times(hint: Any) -> bool:
+    """Return whether a hint is a tuple with a plain `datetime`, and with none that `Meta(tz=False)` declares naive."""
+    origin = get_origin(hint) or hint
+    if not isinstance(origin, type) or not issubclass(origin, tuple):
+        return False
+    nested = _nested_types(msgspec.inspect.type_info(hint), set())
+    zones = {info.tz for info in nested if isinstance(info, msgspec.inspect.DateTimeType)}
+    return None in zones and False not in zones
 
 
 def _explain_refusal(error: TypeError, container: type) -> str:

@@ -12,7 +12,8 @@ This module has the base class, scalars and collections. Unions are in `unions`,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime
 from typing import Annotated, Any, Literal, Optional, TypeAlias, get_args, get_origin
 
 import msgspec
@@ -34,6 +35,7 @@ MAX_PROBLEMS = 100
 
 split_object = msgspec.json.Decoder(dict[str, Raw]).decode
 """Split a JSON object into its keys and their undecoded values."""
+split_array = msgspec.json.Decoder(list[Raw]).decode
 
 
 @define(eq=False)
@@ -111,6 +113,34 @@ class Plain(Shape):
             # A Raw from the fast path would point into the whole object's bytes, and keep them in memory.
             return super().fast_path(visited)
         return FastPath(self.hint, None)
+
+
+@define(eq=False)
+class PlainWithTimes(Plain):
+    """A fixed tuple or a `NamedTuple` with a `datetime` at any depth, for which msgspec would not require a time zone."""
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        value = super().read(raw, path, problems)
+        if _has_naive_time(value):
+            problems.append(self.expected.problem(raw, path, "a timestamp in it has no time zone"))
+        return value
+
+    def fast_path(self, visited: FastPaths) -> FastPath:
+        return Shape.fast_path(self, visited)
+
+
+def _has_naive_time(value: object) -> bool:
+    match value:
+        case datetime():
+            return value.tzinfo is None
+        case msgspec.Struct():
+            return _has_naive_time(msgspec.structs.astuple(value))
+        case Mapping():
+            return _has_naive_time([*value.items()])
+        case list() | tuple() | set() | frozenset():
+            return any(map(_has_naive_time, value))
+        case _:
+            return False
 
 
 @define(eq=False)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TypeAlias
 
+import msgspec
 from attrs import define, field
 from msgspec import Raw
 
 from informer._core.problems import Path, Problem
 from informer._models.class_shape import ClassShape
-from informer._models.shapes import Shape, split_object
+from informer._models.shapes import Collection, Deferred, Nullable, Shape, split_array, split_object
 from informer._models.spelling import missing_field
 from informer._models.tags import Selector
 
@@ -58,13 +60,38 @@ class TaggedUnion(Shape):
         return None
 
 
+class _ItemSelector:
+    """Chooses among the lists or among the maps of a union, as in `list[Mine] | list[Other]`, by their items' tags."""
+
+    def __init__(self, branches: Sequence[Shape]) -> None:
+        self._collections = {branch for branch in branches if isinstance(branch, Collection)}
+        items = [(one, item) for one in self._collections for item in alternatives(one.item)]
+        self._owners = [owner for owner, _ in items]
+        self._selector = Selector([item.outline() for _, item in items])
+
+    def ruled_out(self, raw: bytes) -> set[Collection]:
+        """Return the collections that may not read one of the items."""
+        if len(self._collections) < 2 or not self._selector.has_tags:
+            return set()
+        by_item: set[frozenset[Collection]] = set()
+        with suppress(msgspec.MsgspecError, UnicodeDecodeError):  # if it is malformed, each branch reports that
+            for item in split_array(raw) if raw.startswith(b"[") else split_object(raw).values():
+                if memoryview(item)[:1] == b"{":
+                    by_item.add(frozenset(self._owners[n] for n in self._selector.eligible(split_object(item))))
+        by_item.discard(frozenset(self._collections))
+        # If the items rule out each other's collections, each of those gets a try.
+        allowed = self._collections.intersection(*by_item) or set().union(*by_item)
+        return self._collections - allowed
+
+
 @define(eq=False)
 class UntaggedUnion(Shape):
     """A union whose branches are tried in order."""
 
     branches: Sequence[Shape]
-    # It is made on first use, because a class that contains this union has only some of its fields until then.
+    # They are made on first use, because a class that contains this union has only some of its fields until then.
     _selector: Selector | None = field(default=None, init=False)
+    _item_selectors: dict[str | None, _ItemSelector] = field(factory=dict, init=False)
 
     @property
     def literals(self) -> tuple[object, ...]:
@@ -80,8 +107,13 @@ class UntaggedUnion(Shape):
         candidates = [branch for branch in self.branches if container_type in branch.expected.types]
         if not candidates:
             return self._read_with_any_branch(raw, path, problems)
-        if container_type == "object" and len(candidates) > 1:
-            candidates = self._eligible(candidates, raw)
+        if len(candidates) > 1:
+            if container_type not in self._item_selectors:
+                self._item_selectors[container_type] = _ItemSelector(candidates)
+            if container_type == "object":
+                candidates = self._eligible(candidates, raw)
+            if ruled_out := self._item_selectors[container_type].ruled_out(raw):
+                candidates = [branch for branch in candidates if branch not in ruled_out] or candidates
         if len(candidates) == 1:
             return candidates[0].read(raw, path, problems)
         value, found = self._read_memoized(candidates, raw, path)
@@ -117,6 +149,19 @@ class UntaggedUnion(Shape):
             return outcomes[self, path, raw]
         finally:
             _outcomes.reset(token)
+
+
+def alternatives(shape: Shape) -> Sequence[Shape]:
+    """Return the shapes behind unions, aliases and `| None` that are given the same JSON value as `shape`."""
+    match shape:
+        case UntaggedUnion():
+            return [inner for branch in shape.branches for inner in alternatives(branch)]
+        case TaggedUnion():
+            return [*shape.classes.values()]
+        case Nullable(inner=inner) | Deferred(target=Shape() as inner):
+            return alternatives(inner)
+        case _:
+            return [shape]
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:

@@ -103,15 +103,21 @@ DECLARATIONS = {
     "Field": Declaration(Annotated[int, pydantic.Field(gt=0)], 1, 1, [-1], NOT_BY_PYDANTIC),
     "Field as a comment": Declaration(Annotated[int, pydantic.Field(description="a size")], 1, 1, ["1"]),
     "Field on Quantity": Declaration(Annotated[Quantity, pydantic.Field(gt=0)], "1", 1, ["-1"], NOT_BY_PYDANTIC),
+    "serializer": Declaration(Annotated[int, pydantic.PlainSerializer(int)], 1, 1, ["1"]),
+    "SerializeAsAny": Declaration(pydantic.SerializeAsAny[int], 1, 1, ["1"]),
     "StrictInt": Declaration(pydantic.StrictInt, 1, 1, ["1"]),
     "Base64Str": Declaration(pydantic.Base64Str, "YQ==", "a", ["Y"], NOT_BY_PYDANTIC),
     "validator": Declaration(Annotated[str, pydantic.AfterValidator(int)], "1", 1, ["a"], NOT_BY_PYDANTIC),
 }
 
 
+def holder(library, spec):
+    return make(library, spec=(spec, REQUIRED))
+
+
 def model_of(kind, hint):
     spec, library = KINDS[kind]
-    return make(library, spec=(spec(hint), REQUIRED))
+    return holder(library, spec(hint))
 
 
 def outcome(reader, value):
@@ -148,6 +154,35 @@ def test_declaration_is_enforced_or_the_model_is_refused(name, kind):
         values = [declaration.stored, *declaration.invalid] * 2
         expected = [in_result(declaration.served), *[UnfitError] * len(declaration.invalid)] * 2
         assert [outcome(reader, in_json(value)) for value in values] == expected, position
+
+
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"attrs type="}))
+def test_json_value_of_pydantic_is_read_by_any_class(kind):
+    """When an attribute is pydantic's `JsonValue`, which restricts nothing, the model should not be refused."""
+    assert outcome(Reader(model_of(kind, pydantic.JsonValue), THINGS), {"a": [1, "b"]}) == {"a": [1, "b"]}
+
+
+class Window(NamedTuple):
+    start: datetime
+
+
+TIMES = {
+    "NamedTuple": (Window, lambda text: [text]),
+    "set in a tuple": (tuple[frozenset[datetime], int], lambda text: [[text], 1]),
+    "with a comment in a tuple": (tuple[Annotated[datetime, Meta(title="start")], int], lambda text: [text, 1]),
+    "key": (dict[datetime, int], lambda text: {text: 1}),
+}
+
+
+@pytest.mark.parametrize("kind", ["attrs", "dataclass", "Struct", "pydantic"])
+@pytest.mark.parametrize("position", TIMES)
+def test_time_needs_a_zone_wherever_it_stands(position, kind):
+    """When a `datetime` is nested in a tuple or is the key of a map, only an RFC 3339 timestamp should be valid."""
+    hint, in_json = TIMES[position]
+    reader = Reader(model_of(kind, hint), THINGS)
+    for _ in range(2):
+        assert outcome(reader, in_json("2030-01-01T00:00:00Z")) is not UnfitError
+        assert [outcome(reader, in_json(text)) for text in NOT_TIMES[:3]] == [UnfitError] * 3
 
 
 # ---------------------------------------------------------------------- keys
@@ -244,6 +279,47 @@ def test_class_with_a_required_key_of_its_own_is_not_ruled_out(first, second):
         assert type(outcome(reader, {"name": "web", "protocol": "TCP"})) is by_name
         assert type(outcome(reader, {"port": 80, "protocol": "TCP"})) is by_port
         assert outcome(reader, {"port": "80", "protocol": "TCP"}) is UnfitError
+
+
+@each_pair
+def test_choice_of_values_claims_no_object_of_another_class(first, second):
+    """When an object lacks a class's constant, a value of that class's other `Literal` should not rule out the others."""
+    tier = (Literal["small", "large"], REQUIRED)
+    postgres = make(first, "Postgres", engine=(Literal["postgres"], REQUIRED), tier=tier)
+    for engine in (str, Literal["mysql"]):
+        other = make(second, "Other", engine=(engine, "mysql"), tier=(str, ""))
+        for reader in readers_of(postgres, other):
+            assert type(outcome(reader, {"engine": "mysql", "tier": "small"})) is other
+            assert type(outcome(reader, {"engine": "postgres", "tier": "small"})) is postgres
+            assert outcome(reader, {"engine": "postgres", "tier": "huge"}) is UnfitError
+    untagged = make(second, "Untagged", tier=(str, ""))
+    for reader in readers_of(postgres, untagged):
+        assert type(outcome(reader, {"tier": "small"})) is untagged
+
+
+@each_pair
+@pytest.mark.parametrize("position", ["list", "map"])
+def test_tag_of_an_item_selects_among_collections(first, second, position):
+    """When a union has a list or a map of each class, an item with a `Literal` value should be read only by its class."""
+    in_hint, in_json, in_result = POSITIONS[position]
+    mine = make(first, "Mine", class_name=(Literal["mine"], REQUIRED), size=(int, 0))
+    other = make(second, "Other", class_name=(str, REQUIRED))
+    for reader in readers_of(in_hint(mine), in_hint(other)):
+        assert outcome(reader, in_json({"className": "mine", "size": "big"})) is UnfitError
+        for cls, name in ((mine, "mine"), (other, "theirs")):
+            assert outcome(reader, in_json({"className": name})) == in_result(read(cls, {"className": name}))
+
+
+def test_time_is_checked_in_a_class_of_a_pydantic_union():
+    """When two classes of a pydantic union have a `datetime` and a `str` under one key, each should keep its own rule."""
+    once = make("pydantic", "Once", type=(Literal["once"], REQUIRED), at=(datetime, REQUIRED))
+    cron = make("pydantic", "Cron", type=(Literal["cron"], REQUIRED), at=(str, REQUIRED))
+    for hint in (once | cron, Annotated[once | cron, pydantic.Field(discriminator="type")]):
+        reader = Reader(model_of("pydantic", hint), THINGS)
+        for _ in range(2):
+            assert outcome(reader, {"type": "once", "at": "2030-01-01T00:00:00Z"}).at == NEW_YEAR
+            assert outcome(reader, {"type": "cron", "at": "20300101"}).at == "20300101"
+            assert outcome(reader, {"type": "once", "at": "20300101"}) is UnfitError
 
 
 @each_pair
@@ -351,6 +427,26 @@ def test_declaration_that_its_library_would_ignore_is_refused(name):
         Reader(REFUSED[name], THINGS)
 
 
+def with_hook(hook):
+    """Return a dataclass whose attribute `it` only pydantic would convert to upper case."""
+    members = {
+        "field_validator": {"upper": pydantic.field_validator("it")(classmethod(lambda _, text: text.upper()))},
+        "config": {"__pydantic_config__": pydantic.ConfigDict(str_to_upper=True)},
+    }
+    return dataclasses.make_dataclass("Spec", [("it", str)], namespace=members[hook])
+
+
+@pytest.mark.parametrize("hook", ["field_validator", "config"])
+def test_hook_of_pydantic_is_applied_or_the_model_is_refused(hook):
+    """When a dataclass has a validator or a setting of pydantic, it should be refused unless pydantic reads the class."""
+    spec = with_hook(hook)
+    for _ in range(2):  # pydantic changes a class that it inspects
+        with pytest.raises(TypeError, match=r"^Spec.* declares .*pydantic.*, which would not be enforced"):
+            Reader(holder("attrs", spec), THINGS)
+        assert outcome(Reader(holder("pydantic", spec), THINGS), "a") == "A"
+    assert outcome(Reader(holder("attrs", pydantic.dataclasses.dataclass(with_hook(hook))), THINGS), "a") == "A"
+
+
 def test_constants_and_converters_are_no_reason_to_refuse():
     """When a class has a constant, or a converter that makes its `type=`, it should be read."""
 
@@ -377,6 +473,7 @@ def test_converter_does_not_let_an_invalid_value_through():
         (datetime | date, "2030-01-01"),
         (datetime | str, "20300101"),
         (datetime | Literal["never"], "never"),
+        (datetime | Literal["0"], "0"),
         (datetime, "9999-12-31T23:59:59.999999999Z"),
         (Annotated[datetime, pydantic.Field(strict=False)], "1893456000"),
     ],

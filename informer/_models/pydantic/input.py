@@ -11,7 +11,7 @@ The same walk finds what pydantic would read wrongly without an error: an invali
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
@@ -20,16 +20,15 @@ from attrs import Factory, define
 from msgspec import Raw
 
 from informer._core.problems import Path, Problem
+from informer._models.expected import object_problem
 from informer._models.fast_path import RAW_NULL
 from informer._models.pydantic.nodes import Node
 from informer._models.pydantic.precheck import Precheck
-from informer._models.shapes import MAX_PROBLEMS, split_object
+from informer._models.shapes import MAX_PROBLEMS, split_array, split_object
 from informer._models.spelling import missed_key
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS
 """How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""
-
-_split_array = msgspec.json.Decoder(list[Raw]).decode
 
 
 class MissedKey(NamedTuple):
@@ -67,12 +66,13 @@ class Normalizer:
         """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
         first_byte = bytes(memoryview(raw)[:1])
         if first_byte == b"[" and node.item:
-            items = _split_array(raw)
+            items = split_array(raw)
             new_items = [self.normalize(node.item, item, (*path, n)) for n, item in enumerate(items)]
             return raw if new_items == items else Raw(msgspec.json.encode(new_items))
         if first_byte == b"{" and _has_rules_for_keys(node):
             fields = split_object(raw)
-            new_fields = self._normalize_fields(node, fields, path)
+            self._note_if_invalid_key(node, fields, raw, path)
+            new_fields = self._normalize_fields(_variant(node, fields), fields, path)
             return raw if new_fields == fields else Raw(msgspec.json.encode(new_fields))
         if first_byte == b'"':
             self._note_if_invalid_time(node, raw, path)
@@ -84,6 +84,12 @@ class Normalizer:
             return
         if reason := node.time_rule.rejects(json.loads(bytes(raw))):
             self.invalid_times.append(node.expected.problem(bytes(raw), path, reason))
+
+    def _note_if_invalid_key(self, node: Node, keys: Iterable[str], raw: Raw, path: Path) -> None:
+        if node.key_time_rule is None or len(self.invalid_times) >= MAX_PROBLEMS:
+            return
+        if reason := next(filter(None, map(node.key_time_rule.rejects, keys)), None):
+            self.invalid_times.append(object_problem(bytes(raw), path, f"a key in it is {reason}"))
 
     def _note_if_suspect(self, node: Node, raw: Raw, path: Path) -> None:
         if not node.uncoerced_types or len(self.suspects) >= MAX_SUSPECTS:
@@ -116,6 +122,22 @@ class Normalizer:
             self.precheck.ignore(node, key)
         elif found[key] != RAW_NULL and not node.spelling.has_value(declared_key, found):
             self.missed_keys.append(MissedKey(node, (*path, key), declared_key))
+
+
+def _variant(node: Node, found: Mapping[str, Raw]) -> Node:
+    """Return the only class of a union whose `Literal` values an object does not contradict, or else the merged node."""
+    if not node.variants:
+        return node
+    possible = [variant for variant in node.variants if not _contradicts(found, variant)]
+    return possible[0] if len(possible) == 1 else node
+
+
+def _contradicts(found: Mapping[str, Raw], variant: Node) -> bool:
+    return any(
+        json.loads(bytes(found[key])) not in (None, *msgspec.to_builtins(value.literals))
+        for key, value in variant.fields.items()
+        if key in found and value.literals and not (value.is_union or value.allows_coercion)
+    )
 
 
 def _has_rules_for_keys(node: Node) -> bool:

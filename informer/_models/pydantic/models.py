@@ -94,7 +94,7 @@ class PydanticShape(Shape):
             if field.required and not node.nullable:
                 required_keys.add(key)
             if node.literals and not further_steps:
-                tags.append(Tag(key, node.literals, partial(_find, field)))
+                tags.append(Tag(key, node.literals, partial(_find, field), is_exhaustive=not node.is_union))
         return Outline(frozenset(keys), frozenset(required_keys), tags)
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:

@@ -6,6 +6,9 @@ unions. Applying Go's rules and locating errors need a tree that is organized li
 1. Unwrap the schema down to the types that a value can have, and note what the wrappers mean (`_branches`).
 2. Merge those types into one node. For a union of classes, the node has the fields of all of them (`_add_fields`).
 3. Recurse into fields and items. Nodes are shared, so a recursive class gives a cycle.
+
+Merging can weaken the rule for a time, if another class has a `str` under the same key. Such a union also keeps the
+node of each class (`Node.variants`).
 """
 
 from __future__ import annotations
@@ -72,6 +75,8 @@ class Node:
         forbids_unknown: The class has `extra="forbid"`.
         uncoerced_types: The JSON types that pydantic accepts without coercion. Empty if no value needs to be checked.
         time_rule: Which strings are valid times, if the value is a `date` or a `datetime`.
+        key_time_rule: The same for the keys of a map.
+        variants: The node of each class of a union, if one of them has a stricter rule for a time than this node.
         literals: The values that the type lists in a `Literal`.
         empty: The JSON that replaces null in a required list or map; see `Shape.empty`.
         fields: The node of each key of a class.
@@ -79,6 +84,7 @@ class Node:
         drop_if_null: The keys that must be removed when they are null, so that pydantic applies their default.
         null_if_absent: The keys that have no default but accept None. They are added as null when they are absent.
         secret_keys: The keys whose values are never quoted.
+        has_secret_extras: The values of the undeclared keys are never quoted either.
         spelling: Finds undeclared keys that resemble a declared one.
     """
 
@@ -91,6 +97,8 @@ class Node:
     forbids_unknown: bool = False
     uncoerced_types: tuple[type, ...] = ()
     time_rule: times.TimeRule | None = None
+    key_time_rule: times.TimeRule | None = None
+    variants: Sequence[Node] = ()
     literals: tuple[object, ...] = ()
     empty: bytes = b""
     fields: dict[str, Node] = Factory(dict)
@@ -98,6 +106,7 @@ class Node:
     drop_if_null: set[str] = Factory(set)
     null_if_absent: set[str] = Factory(set)
     secret_keys: set[str] = Factory(set)
+    has_secret_extras: bool = False
     spelling: SpellingCheck = Factory(SpellingCheck)
 
     def with_item(self) -> list[Node]:
@@ -116,7 +125,13 @@ class NodeTree:
         root = pydantic_schemas.adapter(cls).core_schema
         self._definitions = {schema["ref"]: schema for schema in pydantic_schemas.walk(root) if "ref" in schema}
         self._nodes: dict[object, Node] = {}
+        self._unions: list[tuple[Node, Sequence[_Branch]]] = []
         self.root = self._node([_Branch(root, {})])
+        while self._unions:  # only now are the nodes of a recursive class complete
+            union, classes = self._unions.pop()
+            variants = [self._node([branch]) for branch in classes]
+            if any(_has_stricter_time(variant, union, set()) for variant in variants):
+                union.variants = variants
 
     def __iter__(self) -> Iterator[Node]:
         return iter(self._nodes.values())
@@ -139,6 +154,7 @@ class NodeTree:
         node.literals = tuple(value for schema in schemas for value in schema.get("expected", ()))
         if not node.allows_coercion:
             node.time_rule = times.rule_for(schemas)
+            node.key_time_rule = self._key_time_rule(branches)
             node.is_timedelta = "timedelta" in kinds
             node.uncoerced_types = _uncoerced_types(schemas)
         if kinds & _ARRAYS:
@@ -148,10 +164,16 @@ class NodeTree:
 
         classes = [branch for branch in branches if branch.schema["type"] in _CLASSES]
         self._add_fields(node, classes, is_only_branch=len(branches) == 1)
+        if len(classes) > 1 and not node.allows_coercion:
+            self._unions.append((node, classes))
         items = [_Branch(item, config) for schema, config in branches for item in _item_schemas(schema)]
         if items:
             node.item = self._node(items)
         return node
+
+    def _key_time_rule(self, branches: Sequence[_Branch]) -> times.TimeRule | None:
+        keys = [_Branch(one.get("keys_schema", _ANY), config) for one, config in branches if one["type"] == "dict"]
+        return self._node(keys).time_rule if keys else None
 
     def _branches(self, schema: Schema, config: Any, node: Node, ancestors: frozenset[int]) -> Iterator[_Branch]:
         """Yield the types behind unions, validators and references, and record those wrappers in `node`."""
@@ -191,6 +213,8 @@ class NodeTree:
         for schema, config in classes:
             if schema.get("extra_behavior", config.get("extra_fields_behavior")) == "forbid":
                 node.forbids_unknown = True
+            if declarations.is_secret(schema.get("cls", dict), "__pydantic_extra__"):
+                node.has_secret_extras = True
             is_wrapped = node.has_validator and node.allows_coercion  # by a field's validator, or in mode "wrap"
             if is_wrapped or pydantic_schemas.has_validator_of_input(schema):
                 node.spelling.may_be_renamed = True
@@ -219,6 +243,18 @@ class NodeTree:
         return _BY_POSITION if may_be_coerced else _ANY
 
 
+def _has_stricter_time(own: Node, merged: Node, seen: set[tuple[Node, Node]]) -> bool:
+    """Return whether a class has a rule for a time, at any depth, that the merged node of its union lacks."""
+    if own is merged or (own, merged) in seen:
+        return False
+    seen.add((own, merged))
+    if own.time_rule not in {None, merged.time_rule} or own.key_time_rule not in {None, merged.key_time_rule}:
+        return True
+    if own.item and merged.item and _has_stricter_time(own.item, merged.item, seen):
+        return True
+    return any(_has_stricter_time(node, merged.fields[key], seen) for key, node in own.fields.items())
+
+
 def _own_type(schema: Schema) -> Any:
     """Return our class, such as `Duration`, if the schema belongs to one."""
     return schema.get("metadata", {}).get(OWN_TYPE)
@@ -231,7 +267,8 @@ def _note_schema(node: Node, schema: Schema, config: Mapping[str, Any]) -> None:
         node.has_validator = True
         if kind in _VALIDATORS_OF_INPUT:
             node.allows_coercion = True
-    if schema.get("strict", config.get("strict")) is False:  # None is the default, which asks for nothing
+    # None is the default, which asks for nothing. pydantic itself sets False on a union with a discriminator.
+    if schema.get("strict", config.get("strict")) is False and kind != "tagged-union":
         node.allows_coercion = True
 
     if kind in {"nullable", "none", "any", _BY_POSITION["type"]}:
@@ -278,7 +315,8 @@ def _item_schemas(schema: Schema) -> Sequence[Schema]:
     if schema is _BY_POSITION:
         return [_BY_POSITION]
     if kind in {"call", "named-tuple"}:  # a NamedTuple, in older and newer releases of pydantic
-        return [_BY_POSITION]
+        fields = schema.get("fields") or schema.get("arguments_schema", {}).get("arguments_schema", ())
+        return [*(field["schema"] for field in fields), _BY_POSITION]
     if kind not in _ARRAYS:
         return []
     items = schema.get("items_schema", _ANY)

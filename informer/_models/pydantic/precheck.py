@@ -74,13 +74,16 @@ class Precheck:
     def _new_type(self, node: Node, visited: dict[Node, Any]) -> Any:
         if node.fields and node.item:
             return _ONLY_NULL  # a union of a class and a collection
+        if node.variants:
+            return _ONLY_NULL  # the valid times depend on the class
         if node.fields:
             return self._struct(node, visited)
         if node.item:
             item = self._type(node.item, visited)
             if node.item.nullable:
                 item = Union[item, None]  # noqa: UP007 - built at run time
-            return list[item] | dict[str, item]  # type: ignore[valid-type]
+            key = node.key_time_rule.decoded_as if node.key_time_rule else str
+            return list[item] | dict[key, item]  # type: ignore[valid-type]
         if node.time_rule:
             others = [json_type for json_type in node.uncoerced_types if json_type is not str]
             return Union[node.time_rule.decoded_as, *others]

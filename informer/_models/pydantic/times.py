@@ -26,11 +26,13 @@ class TimeRule(NamedTuple):
         allows_number: Another branch of the union, such as `Quantity`, reads a number in a string.
         allows_date: A date without a time is valid.
         needs_zone: A `datetime` must have a time zone. Only `NaiveDatetime` need not.
+        literals: The strings that a `Literal` or an enum in the same union lists.
     """
 
     allows_number: bool
     allows_date: bool
     needs_zone: bool
+    literals: frozenset[str]
 
     @property
     def decoded_as(self) -> Any:
@@ -41,6 +43,8 @@ class TimeRule(NamedTuple):
 
     def rejects(self, text: str) -> str | None:
         """Return why a string is invalid although pydantic may accept it, or None."""
+        if text in self.literals:
+            return None
         if text and _NUMBER.fullmatch(text):
             return None if self.allows_number else "not an RFC 3339 date or timestamp"
         day = _DATE.match(text)
@@ -57,8 +61,11 @@ def rule_for(branches: Sequence[Schema]) -> TimeRule | None:
     if not kinds & {"date", "datetime"} or kinds & {"str", "any"}:
         return None
     zones = [branch.get("tz_constraint") for branch in branches if branch["type"] == "datetime"]
+    listed = [value for branch in branches for value in branch.get("expected", branch.get("members", ()))]
+    values = [getattr(value, "value", value) for value in listed]  # unwraps the member of an enum
     return TimeRule(
         allows_number=bool(kinds & {"decimal", "function-wrap"}),  # the second is one of our own types
         allows_date="date" in kinds,
         needs_zone=bool(zones) and "naive" not in zones,
+        literals=frozenset(value for value in values if isinstance(value, str)),
     )
