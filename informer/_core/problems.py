@@ -16,6 +16,7 @@ Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
+SECRET_REASON = "the value is refused (not shown: it is secret)"  # noqa: S105 - not a password
 
 # The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
 # fix commands need no escaping.
@@ -57,7 +58,12 @@ def _path(parts: Iterable[str | int]) -> Path:
     path = tuple(parts)
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
-    return path
+    return masked_path(path)
+
+
+def masked_path(path: Path) -> Path:
+    """Return a path without the credentials of any URL that is the key of a map."""
+    return tuple(mask_credentials(f'"{part}')[1:] if isinstance(part, str) else part for part in path)
 
 
 def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
@@ -113,7 +119,7 @@ class Problem:
 
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
-            field.
+            field. If a key in it has credentials, they are masked, and no fix command is offered.
         value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, the value of a secret field is `***`,
             and a long value is truncated. Empty if the field is missing or unknown, or if the resource is sensitive.
         reason: Why the value is invalid.
@@ -147,6 +153,8 @@ class Problem:
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
         if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
             object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
+        if any(MASK in str(part) for part in self.path) and not self.no_command:
+            object.__setattr__(self, "no_command", "a patch would quote the credentials in its key; use kubectl edit")
 
     @property
     def path_text(self) -> str:
@@ -162,7 +170,7 @@ class Problem:
 def as_secret(problem: Problem) -> Problem:
     """Return a problem of a field that is declared secret. The reason is hidden too, because it may quote the value."""
     is_container = problem.value.startswith(("{", "["))  # a fix command needs to know that, and it shows nothing
-    return concealed(problem, problem.value if is_container else MASK, "the value is refused (not shown: it is secret)")
+    return concealed(problem, problem.value if is_container else MASK, SECRET_REASON)
 
 
 def concealed(problem: Problem, value: str, reason: str) -> Problem:

@@ -14,6 +14,7 @@ from informer._core.problems import Path, Problem, is_known_bad
 from informer._degraded.identity import with_identity_of
 from informer._models import decode_errors, secret_fields
 from informer._models.reader import Reader, UnfitError
+from informer.checks._crd_schema import SchemaCheck
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.checks._known_bad_keys import KnownBadKeys
 
@@ -94,7 +95,14 @@ class Validator:
                 if value is None:  # probably a missing `return`; caching None would break every handler
                     self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
-        return value, _bounded(problems) if problems else problems
+        return value, _bounded(self._without_passwords(problems, obj)) if problems else problems
+
+    def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
+        """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
+        for check in self._checks:
+            if isinstance(check, SchemaCheck):
+                problems = check._without_passwords(problems, obj)
+        return problems
 
     def _without_secrets_of_model(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the checks from quoting a field that the model declares secret."""

@@ -10,31 +10,40 @@ import json
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from types import FrameType, ModuleType
 from typing import Any, TypeAlias
 
-from attrs import evolve, frozen
+import msgspec
+from attrs import frozen
 
-from informer._core.masking import MASK
-from informer._core.problems import Path, Problem, as_secret, excerpt
+from informer._core.problems import Path, Problem, as_secret
+from informer._core.secret_values import without_secrets
+from informer._models import classes
 from informer._models.class_shape import ClassShape
 from informer._models.converters import Converted
 from informer._models.hints import ShapeBuilder
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.models import PydanticShape
 from informer._models.pydantic.nodes import Node, NodeTree
-from informer._models.shapes import Collection, Deferred, LeafKeyedMap, Nullable, Shape
-from informer._models.unions import TaggedUnion, UntaggedUnion
+from informer._models.shapes import Collection, LeafKeyedMap, Shape
+from informer._models.unions import alternatives
 
 _Position: TypeAlias = Shape | Node
 
-_MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
+_OUR_PACKAGE = __name__.partition(".")[0]
 
 
 @frozen
 class SecretFields:
-    """The secret fields of one class, whose shape or node is `root`."""
+    """The secret fields of some classes.
 
-    root: _Position
+    Attributes:
+        roots: The shape or node of each class.
+        at_any_depth: The classes may describe any part of an object, and not only the whole.
+    """
+
+    roots: frozenset[_Position]
+    at_any_depth: bool = False
 
     @classmethod
     def of(cls, root: _Position) -> SecretFields | None:
@@ -48,89 +57,87 @@ class SecretFields:
                 seen.add(position)
                 for member, is_secret in _members(position, None):
                     if is_secret:
-                        return cls(root)
+                        return cls(frozenset({root}))
                     pending.append(member)
         return None
 
-    def hide(self, problems: Iterable[Problem], raw: bytes) -> list[Problem]:
+    def hide(self, problems: Sequence[Problem], raw: bytes) -> list[Problem]:
         """Return the problems of the object `raw` without its secret values."""
         try:
-            secrets = dict(_secrets({self.root}, json.loads(raw), ()))
-            strings = {excerpt(text, len(text) * 12) for value in secrets.values() for text in _strings(value)}
+            return without_secrets(problems, self._secrets(self.roots, json.loads(raw), ()))
         except (ValueError, RecursionError):
             return [as_secret(problem) if problem.value else problem for problem in problems]
-        longest_first = sorted((text for text in strings if len(text) >= _MIN_CHARACTERS), key=len, reverse=True)
 
-        def hidden(problem: Problem) -> Problem:
-            if problem.value not in {"", "null"} and any(
-                problem.path[: n + 1] in secrets for n in range(len(problem.path))
-            ):
-                return as_secret(problem)
-            reason = problem.reason
-            for text in longest_first:
-                reason = reason.replace(text, MASK)
-            return evolve(problem, reason=reason) if reason != problem.reason else problem
-
-        return [*map(hidden, problems)]
+    def _secrets(self, positions: Iterable[_Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
+        """Yield the path and value of each secret field in a JSON value. In a union, one class that says so is enough."""
+        if not isinstance(value, dict | list):
+            return
+        readers = {reader for position in positions for reader in _readers(position)}
+        for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            members = [member for reader in readers for member in _members(reader, step)]
+            if any(is_secret for _, is_secret in members):
+                yield (*path, step), inner
+            elif below := {member for member, _ in members}.union(self.roots if self.at_any_depth else ()):
+                yield from self._secrets(below, inner, (*path, step))
 
 
 def of_decoder(error: Exception) -> SecretFields | None:
-    """Return the secret fields of the class that a `decode=` function failed to create with pydantic or cattrs."""
-    if isinstance(error, BaseExceptionGroup):
-        cls: Any = getattr(error, "cl", None)
-        return _of_class(cls) if isinstance(cls, type) else None
-    # pydantic's error has only the name of its class. The class itself is an argument of the method that raised it.
+    """Return the secret fields of the classes that a `decode=` function was using when it raised.
+
+    Only the errors of cattrs have their class, so the others are taken from the variables in the traceback.
+    """
+    values = [getattr(error, "cl", None)]
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if frame.f_globals.get("__name__") == "pydantic.main":
-            cls = frame.f_locals.get("cls") or type(frame.f_locals.get("self"))
-            return _of_class(cls) if pydantic_schemas.is_model(cls) else None
-    return None
+        if str(frame.f_globals.get("__name__")).partition(".")[0] != _OUR_PACKAGE:
+            values += _variables(frame)
+    found = [_of_class(cls) for cls in map(_class_behind, values) if _is_users_model(cls)]
+    roots = frozenset(root for fields in found if fields for root in fields.roots)
+    return SecretFields(roots, at_any_depth=True) if roots else None
+
+
+def _variables(frame: FrameType) -> list[object]:
+    """Return the local variables of a function, and the globals that it names, also as in `models.Database`."""
+    names = frame.f_code.co_names
+    values = [*frame.f_locals.values(), *map(frame.f_globals.get, names)]
+    modules = [value for value in values if type(value) is ModuleType]
+    return values + [vars(module).get(name) for module in modules for name in names]
+
+
+def _class_behind(value: Any) -> Any:
+    """Return a class itself, the class that a decoder of msgspec or pydantic creates, or the class of an instance."""
+    cls = type(value)
+    if cls is msgspec.json.Decoder:
+        return value.type
+    if cls.__module__ == "pydantic.type_adapter":
+        return getattr(value, "_type", None)
+    return value if issubclass(cls, type) else cls
+
+
+def _is_users_model(cls: Any) -> bool:
+    is_model = classes.is_class(cls) or pydantic_schemas.is_model(cls)
+    return is_model and not classes.is_generated(cls) and cls.__module__.partition(".")[0] != _OUR_PACKAGE
 
 
 @lru_cache(64)
 def _of_class(cls: type) -> SecretFields | None:
-    if pydantic_schemas.is_model(cls):
-        return SecretFields.of(NodeTree(cls).root)
     try:
-        return SecretFields.of(ShapeBuilder(lambda: None).of_model(cls))
-    except TypeError:  # it has a type that only the decoder can read
+        root = NodeTree(cls).root if pydantic_schemas.is_model(cls) else ShapeBuilder(lambda: None).of_model(cls)
+    except Exception:  # noqa: BLE001 - the class may have any type that only the decoder can read
         return None
-
-
-def _secrets(positions: Iterable[_Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
-    """Yield the path and value of each secret field in a JSON value. In a union, one class that says so is enough."""
-    if not isinstance(value, dict | list):
-        return
-    readers = {reader for position in positions for reader in _readers(position)}
-    for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
-        members = [member for reader in readers for member in _members(reader, step)]
-        if any(is_secret for _, is_secret in members):
-            yield (*path, step), inner
-        elif members:
-            yield from _secrets({member for member, _ in members}, inner, (*path, step))
+    return SecretFields.of(root)
 
 
 def _readers(position: _Position | None) -> Sequence[_Position]:
     """Return the positions behind unions and wrappers that read the same JSON value."""
-    inner: Iterable[_Position | None]
     match position:
         case None:
-            inner = []
-        case UntaggedUnion():
-            inner = position.branches
-        case TaggedUnion():
-            inner = position.classes.values()
-        case (
-            Nullable(inner=one)
-            | Deferred(target=one)
-            | Converted(declared=one)
-            | LeafKeyedMap(with_string_keys=one)
-            | PydanticShape(root=one)
-        ):
-            inner = [one]
+            return []
+        case Converted(declared=inner) | LeafKeyedMap(with_string_keys=inner) | PydanticShape(root=inner):
+            return _readers(inner)
+        case Shape() if (branches := alternatives(position)) != [position]:
+            return [reader for branch in branches for reader in _readers(branch)]
         case _:
             return [position]
-    return [reader for each in inner for reader in _readers(each)]
 
 
 def _members(position: _Position, step: str | int | None) -> Iterator[tuple[_Position, bool]]:
@@ -143,13 +150,7 @@ def _members(position: _Position, step: str | int | None) -> Iterator[tuple[_Pos
         for key, node in position.fields.items():
             if step in {None, key}:
                 yield node, key in position.secret_keys
+        if position.has_secret_extras and step not in position.fields:
+            yield position, True
     if isinstance(position, Collection | Node) and position.item:
         yield position.item, False
-
-
-def _strings(value: Any) -> Iterator[str]:
-    if isinstance(value, dict | list):
-        for inner in value.values() if isinstance(value, dict) else value:
-            yield from _strings(inner)
-    elif value is not None and not isinstance(value, bool):
-        yield str(value)

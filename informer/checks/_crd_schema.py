@@ -27,7 +27,8 @@ from attrs import define, field
 from informer._codec import fields, raw_json
 from informer._codec.fields import Steps
 from informer._core.objects import KubeObject
-from informer._core.problems import JsonType, Problem, are_plain, as_secret
+from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
+from informer._core.secret_values import without_secrets
 from informer.checks import _openapi_formats as openapi_formats
 from informer.checks import _patterns as patterns
 
@@ -38,6 +39,7 @@ EMBEDDED = "x-kubernetes-embedded-resource"
 LIST_TYPE = "x-kubernetes-list-type"
 _PRESERVE = "x-kubernetes-preserve-unknown-fields"
 _RULES = "x-kubernetes-validations"
+_MEMBERS = ("items", "additionalProperties")
 _TYPE_META = ("apiVersion", "kind", "metadata")
 # The keywords that need no translation. `$ref` and `uniqueItems` are absent because the API server rejects them in a
 # CRD. `Translation._note` removes a `pattern` or `format` again if it is unsupported.
@@ -131,8 +133,8 @@ class SchemaCheck:
         is the only problem reported.
         """
         value = obj.to_dict()
-        version = str(value.get("apiVersion", "")).rpartition("/")[2]
-        schema = self._schemas.get(version) if version else next(iter(self._schemas.values()))
+        version = self._version_of(value)
+        schema = self._schemas.get(version)
         if schema is None:
             known = ", ".join(self._schemas)
             reason = f"the CRD {self._name} has no such version"
@@ -144,12 +146,44 @@ class SchemaCheck:
         kept = {name: value.pop(name) for name in _TYPE_META if name in value}
         prune_and_default(value, schema)
         value |= kept
-        validator = self._validators[version or next(iter(self._schemas))]
         stored_values = fields.Values(obj.raw)
-        for error in sorted(
-            validator.iter_errors(value), key=lambda error: [str(part) for part in error.absolute_path]
-        ):
-            yield _problem(error, schema, stored_values)
+        errors = self._validators[version].iter_errors(value)
+        ordered = sorted(errors, key=lambda error: [str(part) for part in error.absolute_path])
+        if ordered:
+            problems = [_problem(error, schema, stored_values) for error in ordered]
+            yield from without_secrets(problems, _passwords([schema], value, ()))
+
+    def _version_of(self, value: Mapping[str, Any]) -> str:
+        return str(value.get("apiVersion", "")).rpartition("/")[2] or self.versions[0]
+
+    def _without_passwords(self, problems: Sequence[Problem], obj: KubeObject) -> list[Problem]:
+        """Return what a model or another check has found in an object, without the values that have `format: password`."""
+        try:
+            value = obj.to_dict()
+            return without_secrets(problems, _passwords([self._schemas.get(self._version_of(value), {})], value, ()))
+        except (ValueError, RecursionError):
+            return [as_secret(problem) if problem.value else problem for problem in problems]
+
+
+def _passwords(schemas: Iterable[Schema], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
+    """Yield the path and value of each field that has `format: password` in one of its schemas."""
+    parts = [part for schema in schemas for part in _combined(schema)]
+    if any(part.get("format") == "password" for part in parts):
+        yield path, value
+    elif isinstance(value, dict | list):
+        for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            if below := [found for part in parts if (found := schema_at(part, (step,)))]:
+                yield from _passwords(below, inner, (*path, step))
+    elif members := [one for part in parts for word in _MEMBERS if isinstance(one := part.get(word), Mapping)]:
+        yield from _passwords(members, value, path)  # a single password stands in place of a list or a map of them
+
+
+def _combined(schema: Schema) -> Iterator[Schema]:
+    """Yield a schema, and the schemas that it combines for the same value."""
+    yield schema
+    for word in ("allOf", "anyOf", "oneOf"):
+        for part in schema.get(word, ()):
+            yield from _combined(part)
 
 
 def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
@@ -161,7 +195,7 @@ def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
     expected = _EXPECTED.get(word)
     named = word == EMBEDDED and path[-1] != "metadata"
     field_schema = schema_at(root, path)
-    problem = Problem(
+    return Problem(
         path,
         value,
         _REASONS.get(word) or error.message,
@@ -170,7 +204,6 @@ def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
         expected_types=("string",) if named else types_of(field_schema),
         expected_is_plain="enum" in field_schema and are_plain(one for one in field_schema["enum"] if one is not None),
     )
-    return as_secret(problem) if value and field_schema.get("format") == "password" else problem
 
 
 def _json(value: object) -> str:
@@ -192,7 +225,7 @@ def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
     for name, part in schema.get("properties", {}).items():
         if path or name not in _TYPE_META:
             yield from open_places(part, (*path, name))
-    for word in ("items", "additionalProperties"):
+    for word in _MEMBERS:
         if isinstance(schema.get(word), Mapping):
             yield from open_places(schema[word], (*path, None))
 

@@ -1,6 +1,7 @@
 """A password in an invalid object of an ordinary resource reaches no log record, Event, exception or report."""
 
 import asyncio
+import base64
 import dataclasses
 import json
 from typing import Annotated, Any, NamedTuple
@@ -115,6 +116,26 @@ class HiddenInPydanticDataclass:
     password: str = pydantic.Field(repr=False, max_length=3)
 
 
+class HiddenExtras(pydantic.BaseModel, extra="allow"):
+    __pydantic_extra__: dict[str, Annotated[pydantic.SecretStr, pydantic.Field(max_length=3)]]
+
+
+@dataclasses.dataclass
+class QuotesItsBytes:
+    password: bytes = dataclasses.field(repr=False)
+
+    def __post_init__(self):
+        raise ValueError(f"cannot use {self.password!r}")
+
+
+@dataclasses.dataclass
+class QuotesARepr:
+    password: str = dataclasses.field(repr=False)
+
+    def __post_init__(self):
+        raise ValueError(f"cannot use {self.password!r}")
+
+
 def raising(obj):
     raise ValueError(f"cannot use {obj['spec']}")
 
@@ -128,6 +149,10 @@ WITH_SECRET = model("pydantic", password=SHORT_SECRET)["model"]
 WITH_NAME = model("msgspec", login=str)["model"]
 EITHER = {"type": "object", "properties": {name: {"type": "string"} for name in (*LOGIN, "token")}}
 EITHER["oneOf"] = [{"required": ["password"]}, {"required": ["token"]}]
+ADAPTER = pydantic.TypeAdapter(WITH_SECRET)
+DECODER = msgspec.json.Decoder(holding(QuotesARepr)["model"])
+FORMAT = {"type": "string", "format": "password"}
+NO_REASON = "the reason is not shown: it may quote a secret"
 HIDDEN = "spec.password is ***: the value is refused"
 MASKED = 'spec.url is "postgres://***@db.example.test/shop"'
 
@@ -162,7 +187,25 @@ CASES = {
     "repr=False and a check": Case(
         LOGIN, holding(ValidButHidden) | {"checks": [checks.duration("spec.password")]}, HIDDEN
     ),
-    "repr=False and a validator": Case(LOGIN, holding(QuotesItsSecret), "admin may not use ***"),
+    "repr=False and a validator": Case(LOGIN, holding(QuotesItsSecret), NO_REASON),
+    "truncated in a reason": Case({"password": PASSWORD * 200}, holding(QuotesARepr), NO_REASON),
+    "escaped in a reason": Case({"password": f"{PASSWORD}\\'\""}, holding(QuotesARepr), NO_REASON),
+    "decoded in a reason": Case(
+        {"password": base64.b64encode(PASSWORD.encode()).decode()}, holding(QuotesItsBytes), NO_REASON
+    ),
+    "secret extras": Case(LOGIN, holding(HiddenExtras), HIDDEN),
+    "SecretStr in an adapter": Case(LOGIN, {"decode": lambda obj: ADAPTER.validate_json(obj.raw)}, HIDDEN),
+    "repr=False in msgspec's decoder": Case(LOGIN, {"decode": lambda obj: DECODER.decode(obj.raw)}, NO_REASON),
+    "repr=False in a decoder of the spec": Case(
+        {"password": PASSWORD}, {"decode": lambda obj: QuotesARepr(**obj["spec"])}, NO_REASON
+    ),
+    "format: password and a model": Case(LOGIN, schema(password=FORMAT) | model("attrs", password=int), HIDDEN),
+    "format: password in allOf": Case(
+        LOGIN, schema(password={"type": "string", "maxLength": 3, "allOf": [{"format": "password"}]}), HIDDEN
+    ),
+    "format: password in a list": Case(LOGIN, schema(password={"type": "array", "items": FORMAT}), HIDDEN),
+    "URL as a key": Case({"urls": {URL: "a"}}, model("attrs", urls=dict[str, int]), "postgres://***@db"),
+    "connection string": Case({"dsn": f"host=db password={PASSWORD}"}, model("attrs", dsn=int), "password=***"),
     "format: password": Case(LOGIN, schema(password={"type": "string", "format": "password", "maxLength": 3}), HIDDEN),
     "URL with a pattern": Case({"url": URL}, model("msgspec", url=Annotated[str, Meta(pattern="^https")]), MASKED),
     "URL in pydantic": Case({"url": URL}, model("pydantic", url=pydantic.HttpUrl), MASKED),
@@ -263,7 +306,14 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
         ("user:pass@tcp(host)/shop", "***@tcp(host)/shop"),
         ("https://host/?user=a&access_token=abc&x=1", "https://host/?user=a&access_token=***&x=1"),
         ("a://u:" + "p" * 500 + "@host", "a://***@host"),
-        *((text, text) for text in ("me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")),
+        ("smtp://me@example.test:pass word@host", "smtp://***@host"),
+        ("oci://user:pass@registry/web@sha256:12", "oci://***@registry/web@sha256:12"),
+        ("host=db password='a b' user=me", "host=db password=*** user=me"),
+        ("Password=abc", "Password=***"),
+        *(
+            (text, text)
+            for text in ("key=value", "me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")
+        ),
     ],
 )
 def test_only_the_credentials_of_a_url_are_masked(value, shown):
