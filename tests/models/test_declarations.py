@@ -323,6 +323,17 @@ def test_time_is_checked_in_a_class_of_a_pydantic_union():
 
 
 @each_pair
+def test_class_that_accepts_any_string_can_share_a_tag(first, second):
+    """When a class adds another class's `Literal` values to its `str`, it should read objects with those values too."""
+    protocol = Literal["TCP", "UDP"]
+    by_port = make(first, "ByPort", port=(int, REQUIRED), protocol=(protocol, "TCP"))
+    by_name = make(second, "ByName", name=(str, REQUIRED), protocol=(protocol | str, "TCP"))
+    for reader in readers_of(by_port, by_name):
+        for value in ("TCP", "SCTP"):
+            assert type(outcome(reader, {"name": "web", "protocol": value})) is by_name
+
+
+@each_pair
 def test_classes_can_share_a_tag(first, second):
     """When two classes have the same `Literal` value, either should read an object with it, and no third class."""
     disk = make(first, "Disk", type=(Literal["volume"], REQUIRED), size=(int, REQUIRED))
