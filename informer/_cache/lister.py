@@ -115,7 +115,7 @@ class Lister(Generic[T]):
             return self._states()
         return [cache.state for cache in map(self._caches.get, namespaces) if cache is not None and cache.synced]
 
-    def _state_of(self, key: str) -> State[T]:
+    def _state_of(self, key: object) -> State[T]:
         """Return the state that would have an object with this key. Raise if it cannot be read."""
         if not isinstance(key, str):
             key = ""  # no object has this key either; `get` decides whether that is an error

@@ -76,7 +76,7 @@ class _ItemSelector:
         by_item: set[frozenset[Collection]] = set()
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):  # if it is malformed, each branch reports that
             for item in split_array(raw) if raw.startswith(b"[") else split_object(raw).values():
-                if memoryview(item)[:1] == b"{":
+                if bytes(memoryview(item)[:1]) == b"{":
                     by_item.add(frozenset(self._owners[n] for n in self._selector.eligible(split_object(item))))
         by_item.discard(frozenset(self._collections))
         # If the items rule out each other's collections, each of those gets a try.
