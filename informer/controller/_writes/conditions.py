@@ -69,4 +69,12 @@ def merge_conditions(
         }
         if generation:  # some kinds have no `metadata.generation`
             merged[condition.type]["observedGeneration"] = generation
+        # For a built-in kind, the server adds nulls such as a Node's `lastHeartbeatTime`, and omits an empty message.
+        # Keep its form of an unchanged condition, or the patch would never be recognized as a no-op.
+        if _without_empty_fields(old) == _without_empty_fields(merged[condition.type]):
+            merged[condition.type] = old
     return list(merged.values())
+
+
+def _without_empty_fields(condition: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in condition.items() if value not in (None, "")}
