@@ -343,7 +343,8 @@ class Context:
         """
         with hiding_variables(resource):
             require_resource(resource)
-            live_object.require_name(name)
+            reconcile = self._reconcile
+            key = reconcile.key_of(resource, name, namespace)
             if not name:
                 raise ValueError("name must not be empty")
             if not callable(change) or is_asynchronous(change):
@@ -352,8 +353,6 @@ class Context:
                 )
             if subresource not in ("", "status"):
                 raise ValueError(f'subresource must be "status" or be omitted, not {describe_argument(subresource)}')
-            reconcile = self._reconcile
-            key = reconcile.key_of(resource, name, namespace)
             copy_of = live_object.copier(reconcile.writer, resource, model)
             verb = StatusEdit if subresource else Edit
             return await _write(verb(reconcile, resource, key, Change(change, model, copy_of)))

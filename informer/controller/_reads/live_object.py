@@ -32,7 +32,6 @@ _MAX_READERS = 64
 
 async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespace: str, model: type | None) -> Any:
     """Return the live object or its model instance, or None if it does not exist. `Context.get` documents the errors."""
-    require_name(name)
     key = reconcile.key_of(resource, name, namespace)
     # This comes before the request, so that an unusable model is rejected even while the object does not exist.
     reader = None if model is None else _reader(reconcile.writer, resource, model)
@@ -58,17 +57,6 @@ def copier(writer: Writer, resource: Resource, model: type | None) -> Callable[[
     _reader(writer, resource, model)  # rejects an unusable model before any request
     # The encoder finds the model in `writer.readers`, from which it may have been dropped by the time of the copy.
     return lambda obj: _read_model(_reader(writer, resource, model), obj)
-
-
-def require_name(name: object) -> None:
-    """Reject a value that cannot be the name of an object."""
-    if not isinstance(name, str):
-        raise TypeError(f"name must be a string, not {type(name).__name__}")
-    # A name often comes from a user's object. It must not be able to select another namespace.
-    if "/" in name:
-        raise ValueError(
-            f"{name!r:.200} is not a valid object name; pass only the name, and pass the namespace as namespace="
-        )
 
 
 def _reader(writer: Writer, resource: Resource, model: type) -> Reader[Any]:

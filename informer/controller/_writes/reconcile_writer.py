@@ -129,8 +129,10 @@ class ReconcileWriter:
         """Return the key of an object. The namespace defaults to that of the reconciled object.
 
         Raises:
-            ValueError: The resource is namespaced, and there is no namespace to default to.
+            TypeError: The name is not a string.
+            ValueError: The name has a slash. Or the resource is namespaced, and there is no namespace to default to.
         """
+        _require_name(name)
         if resource.namespaced:
             namespace = namespace or self.namespace
             if not namespace:
@@ -196,6 +198,17 @@ class ReconcileWriter:
     def _append(self, write: Write) -> None:
         self.writes.append(write)
         self._written_versions[write.resource, write.key] = write.version
+
+
+def _require_name(name: object) -> None:
+    """Reject a value that cannot be the name of an object."""
+    if not isinstance(name, str):
+        raise TypeError(f"name must be a string, not {type(name).__name__}")
+    # A name often comes from a user's object. It must not be able to select another namespace.
+    if "/" in name:
+        raise ValueError(
+            f"{name!r:.200} is not a valid object name; pass only the name, and pass the namespace as namespace="
+        )
 
 
 def _was_noop(request: Request, before: KubeObject, response: KubeObject) -> bool:
