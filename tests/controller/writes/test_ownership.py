@@ -197,8 +197,9 @@ async def test_dependent_that_is_never_collected_causes_one_warning(server, site
         await asyncio.sleep(290)
         assert not warnings(caplog)
         await asyncio.sleep(600)
-    (warning,) = warnings(caplog)
+    warning, about_the_key = warnings(caplog)
     assert "shop/a waits for configmaps.v1 shop/c, which still belongs to an earlier Website a" in warning
+    assert "shop/a failed: RetryError (it has not succeeded for 10 minutes" in about_the_key
     assert server.objects(CONFIG_MAPS) == [stale]
 
 
