@@ -25,8 +25,6 @@ class Differences:
     def check_strategic_patch(self, kind: str, before: object, patch: object) -> None:
         """Note each list that has lost data because a strategic merge patch was treated as a JSON merge patch."""
         for path in lists_that_lose_data(before, patch):
-            if (kind, path) == ("ServiceAccount", "imagePullSecrets"):
-                continue  # Unlike a pod's list of that name, this one is atomic.
             self._note(f"a strategic merge patch replaced {kind} {path}, which a real API server merges item by item")
 
     def _note(self, text: str) -> None:

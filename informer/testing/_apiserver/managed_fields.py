@@ -66,6 +66,8 @@ _LIST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "volumeMounts": ("mountPath",),
     "volumes": ("name",),
 }
+# An EndpointSlice's ports and a ServiceAccount's imagePullSecrets, unlike the lists of those names in a pod.
+_ATOMIC_TOP_LEVEL_LISTS: Final = frozenset({("f:ports",), ("f:imagePullSecrets",)})
 _KEY_DEFAULTS: Final = {"protocol": "TCP"}
 _ATOMIC: Final = frozenset({"selector", "nodeSelector", "ownerReferences", "involvedObject", "related", "roleRef"})
 
@@ -268,7 +270,7 @@ def _by_key(name: str, items: list[Any]) -> Object:
 
 
 def _has_keys(path: Path) -> bool:
-    return path[-1][2:] in _LIST_KEYS and path != ("f:ports",)  # an EndpointSlice's top-level ports are atomic
+    return path[-1][2:] in _LIST_KEYS and path not in _ATOMIC_TOP_LEVEL_LISTS
 
 
 def _element(name: str, item: Any) -> str:
