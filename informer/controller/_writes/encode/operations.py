@@ -52,11 +52,11 @@ class Operations:
 
     def may_write(self, field: Steps) -> bool:
         """Return whether an operation writes a field, a part of it, or something that contains it."""
-        return any(_overlap(path, field) for path in self.written)
+        return any(overlap(path, field) for path in self.written)
 
     def may_depend_on(self, field: Steps) -> bool:
         """Return whether an operation reads or writes a field, a part of it, or something that contains it."""
-        return any(_overlap(path, field) for path in self.mentioned)
+        return any(overlap(path, field) for path in self.mentioned)
 
 
 def encode_operations(reconcile: ReconcileWriter, resource: Resource, given: object) -> Operations:
@@ -117,5 +117,6 @@ def _is_pointer(value: object) -> bool:
     return isinstance(value, str) and value[:1] in {"", "/"}
 
 
-def _overlap(one: Steps, other: Steps) -> bool:
+def overlap(one: Steps, other: Steps) -> bool:
+    """Return whether two paths are equal, or one lies within the other."""
     return one[: len(other)] == other[: len(one)]

@@ -8,15 +8,17 @@ The caller may have built the new list from any state that the reconcile has rea
 3. `require_nothing_undone` raises if the new list lacks an item that was added, or has one that was removed.
 
 Items are compared by value, so a changed item counts as one removal and one addition.
+
+A JSON Patch may also discard one item by its index. `require_same_items` raises if that is not the item that was read.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from informer._codec.json_equality import canonical_json
+from informer._codec.json_equality import canonical_json, same_json
 from informer._codec.raw_json import decode_json
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
@@ -80,6 +82,38 @@ def require_nothing_undone(
                         status=409,
                         reason="Conflict",
                     )
+
+
+def items_read(reconcile: ReconcileWriter, resource: Resource, key: str, paths: Sequence[Path]) -> list[Path]:
+    """Return those of the paths at which the reconcile has read a list item."""
+    if not paths:
+        return []
+    contents = [read.state.to_dict() for read in reconcile.reads.states(resource, key)]
+    return [path for path in paths if any(_has_item(content, path) for content in contents)]
+
+
+def require_same_items(
+    reconcile: ReconcileWriter, resource: Resource, stored: KubeObject, paths: Sequence[Path]
+) -> None:
+    """Raise 409 if another client has changed or moved a list item that the reconcile has read at one of these paths."""
+    if not paths:
+        return
+    now = stored.to_dict()
+    for read in reconcile.reads.states(resource, stored.key):
+        if not _may_differ_by_others(reconcile, resource, read, stored):
+            continue
+        known = read.state.to_dict()
+        own = reconcile.own_changes.since(resource, read.state)
+        for path in paths:
+            if any(change.after and _writes(change.fields, path) for change in own):
+                continue  # the caller has changed the list since, so its index refers to a later state
+            if _has_item(known, path) and not same_json(_value_at(known, path), _value_at(now, path)):
+                raise ListConflictError(
+                    f"another client has changed {path_text(path)} of {resource} {stored.key} since this reconcile read"
+                    " it, so the index may select another item; add a test operation, or call context.edit()",
+                    status=409,
+                    reason="Conflict",
+                )
 
 
 def _may_differ_by_others(reconcile: ReconcileWriter, resource: Resource, read: Read, stored: KubeObject) -> bool:
@@ -154,6 +188,11 @@ def _list_paths(content: Any, field: Path) -> Iterator[Path]:
             pending += (((*path, name), child) for name, child in value.items())
         elif isinstance(value, list) and path[:2] not in _WITHOUT_CALLERS_LISTS:
             yield path
+
+
+def _has_item(content: Any, path: Path) -> bool:
+    items = _value_at(content, path[:-1])
+    return isinstance(items, list) and int(path[-1]) < len(items)
 
 
 def _items(content: Any, path: Path) -> _Items:

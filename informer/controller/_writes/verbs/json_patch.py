@@ -12,6 +12,7 @@ Each class here extends the merge patch of the same target, and `_JsonPatch` cha
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -21,11 +22,11 @@ from informer._core.errors import ApiError, ContentNotKeptError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
 from informer._core.resource import Resource
-from informer.controller._writes.encode.operations import Operations
+from informer.controller._writes.encode.operations import Operations, overlap
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.ownership.replaced_lists import Replaced
-from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.reconcile_writer import ReconcileWriter, may_have_been_stored
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.verb import Attempt, Base
 from informer.controller._writes.verbs.patch import MergePatch, ObjectPatch, ScalePatch, targeted_values
@@ -154,6 +155,25 @@ class _JsonPatch(MergePatch):
                 replaced[path] = operation.get("value")
         return replaced
 
+    def _indexed_items(self) -> list[Steps]:
+        """Return the list items that the operations remove or replace by index, without a `test` of that item."""
+        if _RESOURCE_VERSION in self._operations.mentioned:
+            return []
+        items: list[Steps] = []
+        tested: list[Steps] = []
+        removals: Counter[Steps] = Counter()
+        for operation in self._operations.items:
+            path = steps_of(operation["path"])
+            if operation["op"] == "test":
+                tested.append(path)
+            elif operation["op"] in {"remove", "replace"} and path and path[-1].isdecimal():
+                parent = path[:-1]
+                if not any(overlap(path, one) for one in tested):
+                    # Each earlier removal may have moved the next item to this index.
+                    items += [(*parent, str(int(path[-1]) + shift)) for shift in range(removals[parent] + 1)]
+                removals[parent] += operation["op"] == "remove"
+        return items
+
     # ------------------------------------------------------------------ stage 4: send
 
     async def request(self, attempt: Attempt) -> Request:
@@ -180,6 +200,8 @@ class _JsonPatch(MergePatch):
         clients do the opposite, so a test of such a string always fails. If all tests pass on the live object, we
         therefore leave them out, and send that object's resourceVersion as the precondition instead.
         """
+        if attempt.reached_send:
+            self._reject_repetition(error)
         was_verified = self._is_verified(attempt)
         could_not_apply = error.status == 422 and not error.causes  # an invalid result has causes
         if was_verified and error.status == 409 and not error.retry_after:
@@ -200,6 +222,13 @@ class _JsonPatch(MergePatch):
             raise error
         self._verified = live
         return live
+
+    def _reject_repetition(self, error: ApiError) -> None:
+        """Raise an error without Retry-After if `Calls` would otherwise make a change that may be stored once more."""
+        if error.retry_after and may_have_been_stored(error) and not all(map(_is_idempotent, self._operations.items)):
+            self.reconcile.history.honour_retry_after(error)
+            message = f"the JSON Patch of {self.resource} {self.key} may have been stored: {error.message}"
+            raise ApiError(message, status=error.status, reason=error.reason) from error
 
     async def _read_to_explain(self, error: ApiError) -> KubeObject:
         try:
@@ -272,8 +301,19 @@ def _content(state: Base) -> dict[str, Any]:
 def _overwrites(op: str, path: Steps) -> bool:
     """Return whether an operation discards the value at its path. An `add` to a list inserts an item instead."""
     if op == "add":
-        return not (path and (path[-1] == "-" or path[-1].isdecimal()))
+        return not _may_be_list_item(path)
     return op in {"replace", "remove"}
+
+
+def _is_idempotent(operation: Operation) -> bool:
+    """Return whether a repetition of an operation changes nothing more."""
+    if operation["op"] in {"add", "remove"}:
+        return not _may_be_list_item(steps_of(operation["path"]))
+    return operation["op"] in {"replace", "test"}
+
+
+def _may_be_list_item(path: Steps) -> bool:
+    return bool(path) and (path[-1] == "-" or path[-1].isdecimal())
 
 
 def _has_field(state: Base, field: Steps) -> bool:

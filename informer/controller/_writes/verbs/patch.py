@@ -208,12 +208,14 @@ class MergePatch(Verb):
     async def check_lists(self, attempt: Attempt) -> None:
         """Raise 409 if a list in the patch would undo what another client has changed since the reconcile read it."""
         at_risk = replaced_lists.at_risk(self.reconcile, self.resource, self.key, self._replaced_fields(attempt))
-        if not at_risk:
+        items = replaced_lists.items_read(self.reconcile, self.resource, self.key, self._indexed_items())
+        if not at_risk and not items:
             return
         stored = attempt.before or self.reconcile.observed.newest(self.resource, self.key)
         if stored is None or not self._is_whole(stored) or is_another_object(self._uid, stored.uid):
             stored = await self._read_after_conflict()
         replaced_lists.require_nothing_undone(self.reconcile, self.resource, stored, at_risk)
+        replaced_lists.require_same_items(self.reconcile, self.resource, stored, items)
         self._uid = stored.uid
         self.retries_conflicts = True
         attempt.depend_on(stored)
@@ -224,6 +226,10 @@ class MergePatch(Verb):
         if version and self._preconditions(attempt).get("resourceVersion", version) == version:
             return {}
         return {path: value for path, value in merge_patch.leaves(attempt.body) if value != {}}
+
+    def _indexed_items(self) -> list[Steps]:
+        """Return the list items that the patch discards by their index. A merge patch cannot do that."""
+        return []
 
     # ------------------------------------------------------------------ stage 4: send
 
