@@ -632,7 +632,15 @@ class Manager:
         events = EventRecorder(self._api, self.name, kind_of)
         count = write_counter(self._registry, self.name)
         writer = self._writer = Writer(
-            self._api, self.name, leadership, self._informers, kind_of, events, count, self._awaited_informers
+            self._api,
+            self.name,
+            leadership,
+            self._informers,
+            kind_of,
+            events,
+            count,
+            self._awaited_informers,
+            lambda: [one.informer.resource for one in self._controllers.values() if one.informer is not None],
         )
         count_leader(self._registry, self.name, +1)
         try:

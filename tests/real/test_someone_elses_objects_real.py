@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from eviction import Requeue
+from informer import Resource
 from informer.resources import NAMESPACES
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, config_map, owners, reference
@@ -18,6 +19,7 @@ from tests.real.test_writes_real import HOLD, OWNERS, Place, during_a_run, opera
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
+ACCOUNTS = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
 NAME_ONLY = {"metadata": {"name": "c"}}
 CALLS = {
     "apply": lambda context: context.apply(CONFIG_MAPS, config_map()),
@@ -31,6 +33,8 @@ CALLS = {
     "create-empty": lambda context: context.create(CONFIG_MAPS, NAME_ONLY, owned=False),
     "once": lambda context: context.get_or_create(CONFIG_MAPS, config_map()),
     "once-empty": lambda context: context.get_or_create(CONFIG_MAPS, NAME_ONLY),
+    "once-unowned": lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])),
+    "create-unowned": lambda context: context.create(CONFIG_MAPS, config_map(), owned=False),
     "delete": lambda context: context.delete(CONFIG_MAPS, "c"),
     "tidy": lambda context: context.delete(CONFIG_MAPS, "c", foreign=False),
     "force": lambda context: context.delete(CONFIG_MAPS, "c", foreign=True),
@@ -50,6 +54,8 @@ STORIES = {
     "once unowned user unowned": ({"a": "b"}, []),
     "once-empty name user delete": None,
     "create-empty user delete": None,
+    "once-unowned user delete": None,
+    "create-unowned user delete": None,
     "name user tidy delete": None,
 }
 
@@ -60,7 +66,7 @@ async def either(core: Cluster, server: str):
     if server == "real":
         yield core, await core.namespace()
         return
-    async with FakeApiServer([OWNERS, CONFIG_MAPS]) as fake, fake.api_client() as api:
+    async with FakeApiServer([OWNERS, CONFIG_MAPS, ACCOUNTS]) as fake, fake.api_client() as api:
         yield Cluster(core.kubeconfig, serves_core=True, package=core.package, admin=api, client=api), "shop"
 
 
@@ -85,6 +91,63 @@ async def test_verdicts(core: Cluster, server, story):
                         await CALLS[step](context)
         found = (await place.objects(CONFIG_MAPS)).get("c")
     assert (found and (found["data"], owners(found))) == STORIES[story]
+
+
+@pytest.mark.parametrize("server", ["real", "fake"])
+async def test_unowned_apply_keeps_a_users_controller_reference(core: Cluster, server):
+    """When a user has made the reconciled object the controller, `apply(owned=False)` should keep that reference."""
+    async with either(core, server) as (cluster, namespace):
+        place = Place(cluster, namespace)
+        owner = await place.create(OWNERS, "a", spec={})
+        async with during_a_run(cluster.client, OWNERS, namespace) as (context, _):
+            await CALLS["unowned"](context)
+            await place.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [reference(owner, controller=True)]}})
+            assert owners(await CALLS["unowned"](context)) == ["a"]
+
+
+@pytest.mark.parametrize("server", ["real", "fake"])
+async def test_users_pull_secret_survives_a_shared_apply(core: Cluster, server):
+    """When a user appends to the pull secrets that the operator has set in a ServiceAccount that existed empty, the
+    same shared apply should raise and keep the user's item.
+    """
+    body = {"metadata": {"name": "robot"}, "imagePullSecrets": [{"name": "mine"}]}
+    both = [{"name": "mine"}, {"name": "theirs"}]
+    async with either(core, server) as (cluster, namespace):
+        place = Place(cluster, namespace)
+        await place.create(OWNERS, "a", spec={})
+        await place.create(ACCOUNTS, "robot")
+        await asyncio.sleep(1.1)  # the server records times to the second
+        async with during_a_run(cluster.client, OWNERS, namespace) as (context, _):
+            await context.apply(ACCOUNTS, body, shared=True)
+            await place.patch(ACCOUNTS, "robot", {"imagePullSecrets": both})
+            with pytest.raises(ValueError, match="replace imagePullSecrets"):
+                await context.apply(ACCOUNTS, body, shared=True)
+        assert (await place.objects(ACCOUNTS))["robot"]["imagePullSecrets"] == both
+
+
+@pytest.mark.parametrize("server", ["real", "fake"])
+async def test_shared_apply_leaves_a_value_that_it_only_had_in_common(core: Cluster, server):
+    """When a shared apply has repeated a user's value and the user then changes it, the apply should raise."""
+    async with either(core, server) as (cluster, namespace):
+        place = Place(cluster, namespace)
+        await place.create(OWNERS, "a", spec={})
+        await place.create(CONFIG_MAPS, "c", data={"a": "b"})
+        async with during_a_run(cluster.client, OWNERS, namespace) as (context, _):
+            await CALLS["share"](context)
+            await place.patch(CONFIG_MAPS, "c", {"data": THEIRS})
+            with pytest.raises(ValueError, match="may only add fields"):
+                await CALLS["share"](context)
+
+
+@pytest.mark.parametrize("server", ["real", "fake"])
+async def test_apply_keeps_a_users_atomic_selector(core: Cluster, server):
+    """When an apply would drop a key of the reconciled object's selector, it should raise."""
+    body = {"metadata": {"name": "a"}, "spec": {"selector": {"matchLabels": {"mine": "1"}}}}
+    async with either(core, server) as (cluster, namespace):
+        await Place(cluster, namespace).create(OWNERS, "a", spec={"selector": {"matchLabels": THEIRS}})
+        async with during_a_run(cluster.client, OWNERS, namespace) as (context, _):
+            with pytest.raises(ValueError, match=r"replace spec\.selector .*a map"):
+                await context.apply(OWNERS, body)
 
 
 @pytest.mark.parametrize("manager", ["helm", "OpenAPI-Generator", "the-operators-former-name"])

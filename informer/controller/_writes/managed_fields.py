@@ -73,6 +73,11 @@ def fields_of(entry: Entry) -> set[FieldPath]:
     return set(_paths(entry.get("fieldsV1") or {}, ()))
 
 
+def applied_paths(obj: KubeObject, manager: str) -> set[FieldPath]:
+    """Return the paths of the fields that a field manager owns through a server-side apply to the main resource."""
+    return set(_paths(applied_fields(obj).get(manager, {}), ()))
+
+
 def _paths(fields: Mapping[str, Any], parent: FieldPath) -> Iterator[FieldPath]:
     for step, children in fields.items():
         if step == ".":

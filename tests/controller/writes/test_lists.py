@@ -7,12 +7,16 @@ import json
 
 import pytest
 
-from informer import ApiError, KubeObject
+from informer import ApiError, KubeObject, Resource
 from informer.controller import Condition
-from informer.testing import match
+from informer.testing import faults, match
 from tests.controller.operating import WEBSITES, once, owning, website
 from tests.controller.writes.stepping import BROKEN, before_writes, stepping
+from tests.controller.writes.test_someone_elses_objects import for_sibling
 from tests.controller.writes.test_status import POOLS
+
+ACCOUNTS = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
+BUDGETS = Resource("policy", "v1", "poddisruptionbudgets", kind="PodDisruptionBudget")
 
 
 @pytest.fixture(autouse=True)
@@ -255,6 +259,101 @@ async def test_list_that_decode_has_dropped_is_no_conflict(server):
     assert items_of(server, resource=POOLS) == ["new"]
 
 
+# ---------------------------------------------------------------------- single items
+
+
+@pytest.mark.parametrize("moment", ["unseen", "in flight"])
+@pytest.mark.parametrize("operation", [("remove", "/spec/items/0"), ("replace", "/spec/items/0", "mine")], ids=str)
+async def test_index_does_not_select_another_clients_item(server, operation, moment):
+    """When another client has inserted an item since the read, a JSON Patch of that index should fail with 409."""
+
+    async def act(_, context):
+        if moment == "in flight":
+            before_writes(server, lambda: set_items(server, ["theirs", "old"]))
+        else:
+            set_items(server, ["theirs", "old"])
+        await json_patch(context, operation)
+
+    with pytest.raises(ApiError, match="409.*may select another item"):
+        await once(server, act)
+    assert items_of(server) == ["theirs", "old"]
+
+
+async def test_second_removal_of_an_index_is_checked_too(server):
+    """When a JSON Patch removes one index twice, it should not remove an item that was inserted behind the first."""
+    set_items(server, ["first", "second"])
+
+    async def act(_, context):
+        set_items(server, ["first", "theirs", "second"])
+        await json_patch(context, ("remove", "/spec/items/0"), ("remove", "/spec/items/0"))
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+    assert items_of(server) == ["first", "theirs", "second"]
+
+
+@pytest.mark.parametrize(
+    ("theirs", "operations"),
+    [
+        (["old", "theirs"], [("remove", "/spec/items/0")]),
+        (["new", "theirs"], [("test", "/spec/items/0", "new"), ("remove", "/spec/items/0")]),
+    ],
+    ids=["same item", "tested"],
+)
+async def test_index_of_the_intended_item_is_removed(server, theirs, operations):
+    """When an index still has the item that was read, or the patch tests the item, the patch should be stored."""
+
+    async def act(_, context):
+        set_items(server, theirs)
+        await json_patch(context, *operations)
+
+    await once(server, act)
+    assert items_of(server) == ["theirs"]
+
+
+async def test_index_may_refer_to_the_reconciles_own_change(server):
+    """When a reconcile inserts an item and then removes it by its index, its own change should cause no conflict."""
+
+    async def act(_, context):
+        await json_patch(context, ("add", "/spec/items/0", "temporary"))
+        await json_patch(context, ("remove", "/spec/items/0"))
+
+    await once(server, act)
+    assert items_of(server) == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "stored"),
+    [(("add", "/spec/items/-", "mine"), ["old", "theirs", "mine"]), (("remove", "/spec/items/0"), ["theirs"])],
+    ids=["add", "remove"],
+)
+async def test_change_of_an_item_is_not_repeated_after_a_timeout(server, operation, stored):
+    """When the server stores a JSON Patch of an item but responds 504 with Retry-After, it should not be sent again."""
+
+    async def stored_but_timed_out(exchange, proceed):
+        set_items(server, stored)
+        await faults.status_answer(504, "Timeout", "too slow", retry_after=1)(exchange, proceed)
+
+    async def act(_, context):
+        set_items(server, ["old", "theirs"])
+        server.faults.add(match("patch"), stored_but_timed_out)
+        await json_patch(context, ("test", "/kind", "Website"), operation)
+
+    with pytest.raises(ApiError, match="504.*may have been stored"):
+        await once(server, act)
+    assert items_of(server) == stored
+
+
+@pytest.mark.parametrize(
+    ("status", "operation"), [(429, ("add", "/spec/items/-", "mine")), (504, ("add", "/spec/items", ["old", "mine"]))]
+)
+async def test_json_patch_that_is_safe_to_repeat_is_retried(server, status, operation):
+    """When a JSON Patch was rejected or is idempotent, it should be sent again after the Retry-After."""
+    server.faults.add(match("patch"), faults.status_answer(status, "Timeout", "later", retry_after=1))
+    await once(server, lambda _, context: json_patch(context, operation))
+    assert items_of(server) == ["old", "mine"]
+
+
 # ---------------------------------------------------------------------- server-side apply
 
 
@@ -300,3 +399,81 @@ async def test_apply_does_not_erase_the_items_that_an_edit_has_kept(server):
         await step(lambda context: context.edit(WEBSITES, "a", appending))
         with pytest.raises(ValueError, match="edit"):
             await step(applying(["mine"]))
+
+
+async def test_apply_drops_no_field_of_another_managers_item(server):
+    """When an apply to the reconciled object repeats an item of an atomic list without one field, it should raise."""
+    set_items(server, [{"key": "a", "value": "theirs"}])
+    with pytest.raises(ValueError, match="owns as a whole"):
+        await once(server, lambda _, context: applying([{"key": "a"}])(context))
+    assert items_of(server) == [{"key": "a", "value": "theirs"}]
+
+
+@pytest.mark.parametrize(
+    ("selector", "is_stored"),
+    [
+        ({"matchExpressions": [{"key": "mine", "operator": "Exists"}]}, False),
+        ({"matchLabels": {"mine": "1"}}, False),
+        ({"matchLabels": {"theirs": "1", "mine": "1"}}, True),
+    ],
+)
+async def test_apply_drops_no_key_of_another_managers_atomic_map(server, selector, is_stored):
+    """When an apply to the reconciled object would drop a key of an atomic map at any depth, it should raise."""
+    theirs = {"matchLabels": {"theirs": "1"}}
+    server.add_resource(BUDGETS)
+    server.create(BUDGETS, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"selector": theirs}})
+    errors = []
+
+    async def reconcile(_, context):
+        try:
+            await context.apply(BUDGETS, {"metadata": {"name": "a"}, "spec": {"selector": selector}})
+        except ValueError as error:
+            errors.append(str(error))
+
+    async with stepping(server, lambda manager, _: manager.controller(manager.factory.informer(BUDGETS), reconcile)):
+        await asyncio.sleep(1)
+    assert server.objects(BUDGETS)[0]["spec"]["selector"] == (selector if is_stored else theirs)
+    assert ["a map that the field manager" in error for error in errors] == ([] if is_stored else [True])
+
+
+def pulling_with(*names, **options):
+    body = {"metadata": {"name": "robot"}, "imagePullSecrets": [{"name": name} for name in names]}
+    return lambda context: context.apply(ACCOUNTS, body, shared=True, **options)
+
+
+def pull_secrets(server):
+    return [one["name"] for one in server.get(ACCOUNTS, "robot", namespace="shop")["imagePullSecrets"]]
+
+
+async def test_shared_apply_does_not_replace_another_parents_atomic_list(server):
+    """When two parents contribute different items to an atomic list, the second should raise, unless it adopts."""
+    server.add_resource(ACCOUNTS)
+    await for_sibling(server, pulling_with("b"))
+    async with stepping(server, owning(ACCOUNTS)) as step:
+        with pytest.raises(ValueError, match="replace imagePullSecrets .*owns as a whole"):
+            await step(pulling_with("a"))
+        assert pull_secrets(server) == ["b"]
+        await step(pulling_with("a", adopt=True))
+    assert pull_secrets(server) == ["a"]
+
+
+async def test_parents_can_change_a_list_that_they_have_in_common(server):
+    """When all parents apply the same atomic list, the first one to apply a new version of it should succeed."""
+    server.add_resource(ACCOUNTS)
+    await for_sibling(server, pulling_with("old"))
+    async with stepping(server, owning(ACCOUNTS)) as step:
+        await step(pulling_with("old"))
+        await step(pulling_with("new"))
+    assert pull_secrets(server) == ["new"]
+
+
+async def test_shared_apply_does_not_restore_a_list_over_a_users_item(server):
+    """When a user appends to the atomic list that the operator has set in the user's object, that item should stay."""
+    server.add_resource(ACCOUNTS)
+    server.create(ACCOUNTS, {"metadata": {"name": "robot", "namespace": "shop", "labels": {"team": "a"}}})
+    async with stepping(server, owning(ACCOUNTS)) as step:
+        await step(pulling_with("mine"))
+        server.patch(ACCOUNTS, "robot", {"imagePullSecrets": [{"name": "mine"}, {"name": "theirs"}]}, namespace="shop")
+        with pytest.raises(ValueError, match="owns as a whole"):
+            await step(pulling_with("mine"))
+    assert pull_secrets(server) == ["mine", "theirs"]

@@ -177,3 +177,16 @@ async def test_422_is_diagnosed_by_dry_run_only_if_a_stored_field_may_clash(serv
             await step(lambda context: context.apply(WEBSITES, body, owned=False, adopt=True))
     managers = [one.query["fieldManager"] for one in server.requests if one.name == "b"]
     assert managers == ["websites", "websites", *["websites/dry-run"] * dry_runs]
+
+
+async def test_422_for_a_shared_apply_suggests_an_edit(server):
+    """When a shared apply gets a 422 because of another manager's field, the error should name `edit`, because
+    `take_fields_of` cannot be combined with `shared=True`.
+    """
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}})
+    server.patch(CONFIG_MAPS, "c", {"data": {"old": "1"}}, namespace="shop")
+    rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
+    server.faults.add(match(name="c", when=is_write), rejection)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match=r"To remove them, call context\.edit\(\)"):
+            await step(lambda context: context.apply(CONFIG_MAPS, config_map(), shared=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 
 import pytest
 
@@ -13,6 +14,7 @@ from tests.controller.operating import (
     CACHES,
     CONFIG_MAPS,
     NODES,
+    SECRETS,
     WEBSITES,
     config_map,
     once,
@@ -132,6 +134,43 @@ async def test_shared_apply_restores_only_what_it_has_set(server, setup):
 
 
 @every_cache
+async def test_shared_apply_does_not_restore_a_value_that_it_only_had_in_common(server, setup):
+    """When a shared apply has repeated a user's value and the user then changes it, the user's change should stay."""
+    server.create(CONFIG_MAPS, THEIRS)
+    async with stepping(server, setup) as step:
+        await step(sharing(a="theirs"))
+        edit(server, a="changed")
+        with pytest.raises(ValueError, match="may only add fields"):
+            await step(sharing(a="theirs"))
+    assert stored(server)["data"] == {"a": "changed"}
+
+
+async def test_shared_apply_takes_no_field_that_the_cache_has_not_seen(server):
+    """When a stale cache shows only our fields in a user's object, a shared apply should keep the user's new key."""
+    server.create(CONFIG_MAPS, {"metadata": THEIRS["metadata"]})
+    await asyncio.sleep(60)
+    async with stepping(server, owning()) as step:
+        await step(sharing(mine="1"))
+        before_writes(server, lambda: edit(server, a="theirs"), name="c")
+        with pytest.raises(ValueError, match="may only add fields"):
+            await step(sharing(mine="1", a="ours"))
+    assert stored(server)["data"] == {"mine": "1", "a": "theirs"}
+
+
+@every_cache
+async def test_shared_apply_does_not_claim_an_object_that_existed_empty(server, setup):
+    """When a shared apply sets the first field of a user's empty object, the user's later keys should be safe."""
+    server.create(CONFIG_MAPS, {"metadata": THEIRS["metadata"]})
+    await asyncio.sleep(60)
+    await restarted(server, setup, sharing(mine="1"))
+    edit(server, a="theirs")
+    for act in (sharing(mine="1", a="ours"), deleting()):
+        with pytest.raises(ValueError, match="has not made it|someone else"):
+            await restarted(server, setup, act)
+    assert stored(server)["data"] == {"mine": "1", "a": "theirs"}
+
+
+@every_cache
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 async def test_own_object_is_restored_after_an_edit_and_a_restart(server, setup, options):
     """When a user edits every key of the operator's ConfigMap while the operator is down, it should restore them."""
@@ -212,6 +251,43 @@ async def test_unowned_apply_removes_the_reference_that_a_create_has_set(server,
     edit(server, note="theirs")
     await restarted(server, setup, deleting())
     assert server.objects(CONFIG_MAPS) == []
+
+
+@every_cache
+@pytest.mark.parametrize("controller", [True, False])
+async def test_unowned_apply_keeps_a_reference_that_another_client_has_set(server, site, setup, controller):
+    """When another client has made the reconciled object an owner, `apply(owned=False)` should keep that reference."""
+    await restarted(server, setup, applying(owned=False))
+    metadata = {"ownerReferences": [reference(site, controller=controller)]}
+    server.patch(CONFIG_MAPS, "c", {"metadata": metadata}, namespace="shop")
+    await restarted(server, setup, applying(NAME_ONLY | {"data": {"a": "new"}}, owned=False))
+    assert (stored(server)["data"], owners(stored(server))) == ({"a": "new"}, ["a"])
+
+
+@every_cache
+@pytest.mark.parametrize("body", [NAME_ONLY | {"data": {"mine": "1"}}, NAME_ONLY], ids=["data", "only the name"])
+async def test_unowned_apply_does_not_strip_another_parents_child(server, setup, body):
+    """When an object was applied for another parent, `apply(owned=False)` should raise, unless it has `adopt=True`."""
+    await for_sibling(server, applying())
+    theirs = stored(server)
+    async with stepping(server, setup) as step:
+        with pytest.raises(ValueError, match="was applied for Website b.*shared=True.*adopt=True"):
+            await step(applying(body, owned=False))
+        assert stored(server) == theirs
+        assert owners(await step(sharing(more="1"))) == ["b"]
+        assert owners(await step(applying(body, owned=False, adopt=True))) == []
+
+
+@every_cache
+async def test_apply_does_not_become_the_owner_of_other_parents_contributions(server, setup):
+    """When other parents share an object, an apply that would own it should raise, unless it has `adopt=True`."""
+    await for_sibling(server, sharing(b="1"))
+    theirs = stored(server)
+    async with stepping(server, setup) as step:
+        with pytest.raises(ValueError, match="would be deleted with its owner.*adopt=True"):
+            await step(applying())
+        assert stored(server) == theirs
+        assert owners(await step(applying(adopt=True))) == ["a"]
 
 
 async def test_unowned_apply_keeps_an_owner_that_is_added_meanwhile(server):
@@ -318,6 +394,29 @@ async def test_delete_removes_what_the_operator_has_made(server, setup, make, fo
     for _ in range(2):
         await restarted(server, setup, deleting(foreign=foreign))
         assert server.objects(CONFIG_MAPS) == []
+
+
+@pytest.mark.parametrize("verb", ["get_or_create", "create"])
+@pytest.mark.parametrize("metadata", [{}, {"ownerReferences": []}, {"ownerReferences": [], "labels": {"a": "b"}}])
+async def test_rotated_secret_is_still_ours(server, verb, metadata):
+    """When another client has changed every key of a Secret that the operator has created, `delete` should remove it."""
+    server.add_resource(SECRETS)
+    body = {"metadata": {"name": "s", **metadata}, "data": {"password": "b2xk"}}
+    async with stepping(server) as step:
+        await step(lambda context: getattr(context, verb)(SECRETS, body))
+    server.patch(SECRETS, "s", {"data": {"password": "bmV3"}}, namespace="shop")
+    async with stepping(server) as step:
+        await step(lambda context: context.delete(SECRETS, "s"))
+    assert server.objects(SECRETS) == []
+
+
+async def test_delete_logs_the_object_that_it_leaves(server, caplog):
+    """When `foreign=False` leaves an object, it should name that object at INFO, so that a leftover can be explained."""
+    caplog.set_level(logging.INFO, "informer.controller")
+    server.create(CONFIG_MAPS, THEIRS)
+    await restarted(server, owning(), deleting(foreign=False))
+    (line,) = (record for record in caplog.records if "shop/c, which belongs to someone else" in record.getMessage())
+    assert (line.levelno, line.key) == (logging.INFO, "shop/a")
 
 
 async def test_deleting_a_cached_child_costs_no_read(server, site):

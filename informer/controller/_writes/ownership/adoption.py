@@ -15,7 +15,7 @@ from typing import NoReturn
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._failures import RetryError
-from informer.controller._writes.managed_fields import owner_uids
+from informer.controller._writes.managed_fields import applied_fields, owner_uids
 from informer.controller._writes.ownership.owner_references import (
     Reference,
     controller_of,
@@ -25,6 +25,8 @@ from informer.controller._writes.ownership.owner_references import (
 )
 from informer.controller._writes.ownership.provenance import (
     MARKER_ANNOTATION,
+    contributor_name,
+    contributors,
     creator_name,
     hand_over_command,
     has_creator,
@@ -80,6 +82,47 @@ async def require_appliable(
         )
 
 
+async def other_parent(reconcile: ReconcileWriter, obj: KubeObject, wanted: Sequence[Reference]) -> Reference | None:
+    """Return an object's controller if other reconciles of the `Manager` are for it, and it is not a wanted owner."""
+    controller = controller_of(references_of(obj))
+    if controller is None or is_reconciled_or_its_child(reconcile, obj):
+        return None
+    if controller["uid"] in {one["uid"] for one in wanted}:
+        return None
+    group, kind, _, _ = identity(controller)
+    for resource in reconcile.writer.reconciled_resources():
+        if resource.group == group and (await reconcile.writer.kind_of(resource)).lower() == kind:
+            return controller
+    return None
+
+
+async def require_no_other_parent(
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, wanted: Sequence[Reference], manager: str
+) -> None:
+    """Raise if an apply would replace the one that the same field manager has made for another parent.
+
+    That would remove the other parent's fields and its owner reference, whatever the new body has.
+    """
+    parent = await other_parent(reconcile, obj, wanted)
+    if parent and parent["uid"] in owner_uids(obj, {manager}):
+        await require_no_earlier_owner(reconcile, resource, obj)
+        raise ValueError(
+            f"{resource} {obj.key} was applied for {parent['kind']} {parent['name']}, and this apply would remove those"
+            " fields and that owner. Pass shared=True to only add fields, or adopt=True to replace them"
+        )
+
+
+def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
+    """Raise if a first owner would get an object deleted that consists of the contributions of other reconciles."""
+    if references_of(obj) or reconcile.writer.name in applied_fields(obj):
+        return  # in the second case it may be a child that was orphaned, or that was applied with `owned=False`
+    if contributors(reconcile, obj) - {contributor_name(reconcile)}:
+        raise ValueError(
+            f"{resource} {obj.key} has fields that other reconciles have applied with shared=True, and they would be"
+            " deleted with its owner. Choose another name, pass shared=True, or pass adopt=True to become the owner"
+        )
+
+
 def field_conflict(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, conflict: str) -> ValueError:
     """Return the error for a shared apply that would overwrite another manager's field in someone else's object."""
     return ValueError(
@@ -119,11 +162,12 @@ async def is_foreign(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
 
 
 def is_dependent(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
-    """Return whether the reconciled object controls an object, or has been one of its owners since we created it."""
+    """Return whether we have made the reconciled object the controller of an object, or an owner at its creation."""
     reference = next((one for one in obj.metadata.owner_references if one.uid == reconcile.uid), None)
     if reference is None:
         return False
-    return bool(reference.controller) or reference.uid in owner_uids(obj, {creator_name(reconcile)})
+    managers = {creator_name(reconcile), reconcile.writer.name} if reference.controller else {creator_name(reconcile)}
+    return reference.uid in owner_uids(obj, managers)
 
 
 async def disown(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:

@@ -16,7 +16,14 @@ from typing import Any
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._writes.managed_fields import applied_fields, entries, manager_name
+from informer.controller._writes.managed_fields import (
+    FieldPath,
+    applied_fields,
+    applied_paths,
+    entries,
+    fields_of,
+    manager_name,
+)
 from informer.controller._writes.ownership.owner_references import controller_of, references_of
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
@@ -38,11 +45,18 @@ def creator_name(reconcile: ReconcileWriter) -> str:
     return manager_name(reconcile.writer.name, "created")
 
 
+def contributor_name(reconcile: ReconcileWriter) -> str:
+    """Return the field manager for `shared=True`. Clusters have these names stored, so the format must never change."""
+    if reconcile.reconciled:
+        return manager_name(reconcile.writer.name, reconcile.controller, reconcile.key)
+    return manager_name(reconcile.writer.name, reconcile.controller)
+
+
 def is_own(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
     """Return whether an object is the operator's own. Another object may control it nevertheless."""
     if is_reconciled_or_its_child(reconcile, obj):
         return True
-    return _has_lasting_evidence(reconcile, obj) or _has_only_our_fields(reconcile, obj)
+    return has_lasting_evidence(reconcile, obj) or _has_only_our_fields(reconcile, obj)
 
 
 def is_reconciled_or_its_child(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -61,7 +75,7 @@ def contributors(reconcile: ReconcileWriter, obj: KubeObject) -> set[str]:
     return {manager for manager in applied_fields(obj) if manager.startswith(prefix)} - {creator_name(reconcile)}
 
 
-def _has_lasting_evidence(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+def has_lasting_evidence(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
     """Return whether an object is ours for a reason that still holds after another client has added a field."""
     if reconcile.writer.name in applied_fields(obj) or has_creator(reconcile, obj):
         return True
@@ -99,10 +113,26 @@ def sets_no_field(body: Mapping[str, Any]) -> bool:
 
 
 def lacks_marker(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
-    """Return whether an object is ours only until another client writes any field of it."""
-    if not _has_only_our_fields(reconcile, obj):
+    """Return whether we have created an object, but it is ours only until another client writes any field of it."""
+    if not _has_only_our_fields(reconcile, obj) or _predates_its_fields(obj):
         return False
-    return not is_reconciled_or_its_child(reconcile, obj) and not _has_lasting_evidence(reconcile, obj)
+    return not is_reconciled_or_its_child(reconcile, obj) and not has_lasting_evidence(reconcile, obj)
+
+
+def _predates_its_fields(obj: KubeObject) -> bool:
+    """Return whether no entry in `managedFields` is as old as the object, so that a user may have created it empty.
+
+    The server writes these times in UTC and to the second, so they can be compared as strings.
+    """
+    created = obj["metadata"].get("creationTimestamp") or ""
+    return all(entry["time"] > created for entry in entries(obj) if entry.get("time"))
+
+
+def co_owned_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> frozenset[FieldPath]:
+    """Return the fields that a field manager has applied, and that another client has set to the same value."""
+    ours = {reconcile.writer.name, creator_name(reconcile), *contributors(reconcile, obj)}
+    theirs = {path for entry in entries(obj) if entry.get("manager") not in ours for path in fields_of(entry)}
+    return frozenset(theirs & applied_paths(obj, manager))
 
 
 async def mark(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:

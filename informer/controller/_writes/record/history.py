@@ -23,6 +23,7 @@ from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._failures import TerminalError, is_race, requested_wait
 from informer.controller._workqueue import Backoff
+from informer.controller._writes.managed_fields import FieldPath
 from informer.controller._writes.noop.server_side_apply import Fingerprint
 from informer.controller._writes.record.fights import WriteFight, spec_revision
 from informer.controller._writes.record.hot_loops import HotLoopDetector
@@ -64,6 +65,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
             one request instead of three.
         not_taken: For an apply, a hash of the fields that `take_fields_of` had to leave with their field managers.
         name_only: For an apply, whether its body had only a name, so that it says nothing about who owns the object.
+        co_owned: For a shared apply, the fields that another client owned too, and that it must therefore not restore.
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
         pool: For a create with `generateName`, the objects that were made from the same body.
@@ -78,6 +80,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
     uncached: KubeObject | None = None
     not_taken: int = 0
     name_only: bool = False
+    co_owned: frozenset[FieldPath] = frozenset()
     futile_on: int | None = None
     pool: Pool | None = None
     markers: MarkerCheck | None = None

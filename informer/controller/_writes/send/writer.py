@@ -59,6 +59,7 @@ class Writer:
         count: Increments `informer_writes_total` for a resource, verb and outcome.
         awaited_informers: Returns the informers whose caches a reconcile waits for. Unlike `informers`, these include
             any that were made elsewhere, whose wrappers may alter objects and whose credentials may differ.
+        reconciled_resources: Returns the resources that the `Manager`'s controllers reconcile.
         unseen: The last write to each object by any reconcile, kept until the caches have seen it. It also has the
             other writes of this library, and the states that `Context.get` has returned ahead of a cache.
         blocking_rejected_at: When the server last rejected `blockOwnerDeletion`. `BlockOwnerDeletion` maintains this.
@@ -77,6 +78,7 @@ class Writer:
     awaited_informers: Callable[[], Sequence[SharedInformer[Any]]] = Factory(
         lambda self: self.informers, takes_self=True
     )
+    reconciled_resources: Callable[[], Sequence[Resource]] = tuple
     unseen: dict[ObjectId, LastWrite] = Factory(dict)
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)

@@ -24,7 +24,7 @@ from informer.controller._writes import managed_fields
 from informer.controller._writes.migration.field_migration import FieldMigration
 from informer.controller._writes.migration.removed_versions import repair_removed_version
 from informer.controller._writes.noop import server_side_apply
-from informer.controller._writes.ownership import adoption, atomic_lists, provenance
+from informer.controller._writes.ownership import adoption, atomic_values, provenance
 from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
 from informer.controller._writes.ownership.deferred_owners import forget_owner
 from informer.controller._writes.ownership.owner_references import Reference, references_of
@@ -60,6 +60,7 @@ class Apply(Verb):
         # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
         self._uid = reconcile.uid if self.targets_reconciled_object else ""
         self._knew_object = False  # the last request was planned against an existing object
+        self._has_met_field_conflict = False  # a shared apply has failed without force, so each later base is live
 
     @property
     def write_id(self) -> WriteId:
@@ -80,6 +81,7 @@ class Apply(Verb):
         A live read costs a request, so it is made only where a wrong assumption would not end in a 409.
         """
         spec = self._spec
+        self._has_met_field_conflict = False
         cached = self.reconcile.observed.newest(self.resource, self.key)
         if cached and not self._uid:
             self._uid = cached.uid
@@ -92,8 +94,8 @@ class Apply(Verb):
             if live:
                 return live
 
-        if cached and self._may_release_marker(cached) and not managed_fields.entries(cached):
-            return await self._read()  # `prepare` must know who owns the marker
+        if cached and not managed_fields.entries(cached) and await self._may_release_evidence(cached):
+            return await self._read()
         if not spec.depends_on_base:
             return cached
         if spec.preconditions:
@@ -112,14 +114,22 @@ class Apply(Verb):
             return await self._read()
         return cached
 
+    async def _may_release_evidence(self, obj: KubeObject) -> bool:
+        """Return whether the apply may remove the marker or another parent's reference, depending on who owns them."""
+        if self._may_release_marker(obj):
+            return True
+        if self._spec.shared or self._spec.adopt:
+            return False
+        wanted = await self.wanted_owners(self.body)
+        return await adoption.other_parent(self.reconcile, obj, wanted) is not None
+
     def _may_lack_evidence(self, cached: KubeObject) -> bool:
         """Return whether an informer may have stripped what shows that an object is the operator's own."""
         return not managed_fields.entries(cached) or self.reconcile.observed.may_be_decoded(self.resource, cached)
 
     async def _would_reject(self, obj: KubeObject) -> bool:
         try:
-            if self._spec.checks_ownership:
-                await self._require_appliable(obj)
+            await self._require_appliable(obj)
         except (ValueError, RetryError):
             return True
         return False
@@ -241,7 +251,8 @@ class Apply(Verb):
         history = self.reconcile.history
         record = self._if_same_apply(last, current)
         if record is None:
-            record = WriteRecord(self.digest, current.uid, name_only=self._spec.is_name_only)
+            co_owned = self._co_owned_fields(current)
+            record = WriteRecord(self.digest, current.uid, name_only=self._spec.is_name_only, co_owned=co_owned)
         history.confirm(self.write_id, record, current.resource_version)
         if references_of(self.body):
             history.add_owners(current)
@@ -250,18 +261,26 @@ class Apply(Verb):
 
     async def check_ownership(self, attempt: Attempt) -> None:
         """Raise if the object must be left alone."""
-        if attempt.before is not None and self._spec.checks_ownership:
+        if attempt.before is not None:
             await self._require_appliable(attempt.before)
 
     async def _require_appliable(self, base: KubeObject) -> None:
-        await adoption.require_appliable(
-            self.reconcile,
-            self.resource,
-            base,
-            await self.wanted_owners(self.body),
-            is_permitted=self._is_permitted(base),
-            takes_fields=self._migration.has_fields_to_take(base),
-        )
+        spec = self._spec
+        wanted = await self.wanted_owners(self.body)
+        if spec.checks_ownership:
+            await adoption.require_appliable(
+                self.reconcile,
+                self.resource,
+                base,
+                wanted,
+                is_permitted=self._is_permitted(base),
+                takes_fields=self._migration.has_fields_to_take(base),
+            )
+        if spec.shared or spec.adopt:
+            return  # no other reconcile uses a shared apply's field manager
+        await adoption.require_no_other_parent(self.reconcile, self.resource, base, wanted, spec.manager)
+        if wanted and not self.targets_reconciled_object:
+            adoption.require_not_shared(self.reconcile, self.resource, base)
 
     def _is_permitted(self, base: KubeObject) -> bool:
         """Return whether the apply may write an object even if nothing in it shows that it is the operator's own."""
@@ -288,19 +307,58 @@ class Apply(Verb):
             return False
         if not self._spec.shared:
             return True  # `check_ownership` has accepted the object, or the body has no field
-        restores_fields = self._if_same_apply(self._last_record(), base) is not None
-        return restores_fields or provenance.is_own(self.reconcile, base)
+        if self._has_met_field_conflict:
+            return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
+        # The base may be stale. If anyone else's fields may be at stake, the server must first report the conflict.
+        is_only_contributor = provenance.contributors(self.reconcile, base) <= {self._spec.manager}
+        return is_only_contributor and provenance.has_lasting_evidence(self.reconcile, base)
+
+    def _restores_fields(self, live: KubeObject) -> bool:
+        """Return whether this repeats our last apply, and has lost no field that was another client's all along."""
+        last = self._if_same_apply(self._last_record(), live)
+        if last is None:
+            return False
+        lost = last.co_owned - managed_fields.applied_paths(live, self._spec.manager)
+        return all(lost.isdisjoint(managed_fields.fields_of(entry)) for entry in managed_fields.entries(live))
 
     async def check_lists(self, attempt: Attempt) -> None:
-        """Raise if an apply to the reconciled object would take an atomic list from another field manager."""
-        spec = self._spec
-        if spec.adopt or not self.targets_reconciled_object or not atomic_lists.may_be_in(self.body):
+        """Raise if a shared apply, or one to the reconciled object, would replace another manager's list or map."""
+        if self._spec.adopt or attempt.before is None:
             return
-        assert attempt.before
-        stored = await atomic_lists.with_managers(self.reconcile, self.resource, attempt.before)
-        appliers = {spec.manager, self.reconcile.writer.name}
-        atomic_lists.require_none_taken(self.resource, stored, self.body, appliers, spec.take_from)
-        attempt.depend_on(stored)
+        if self.targets_reconciled_object and atomic_values.may_be_in(self.body):
+            stored = await atomic_values.with_managers(self.reconcile, self.resource, attempt.before)
+            await self._require_kept(stored, atomic_values.at_risk(stored, self.body, self._is_another_managers))
+            attempt.depend_on(stored)
+        elif self._has_met_field_conflict:
+            await self._require_kept(attempt.before, self._at_risk_in_shared_object(attempt.before))
+            if attempt.retries < _ATTEMPTS_WITH_PRECONDITION:
+                attempt.depend_on(attempt.before)
+
+    def _is_another_managers(self, entry: managed_fields.Entry) -> bool:
+        """Count our own edits too, because an edit that adds one item becomes the owner of everyone's items."""
+        manager = entry.get("manager")
+        is_our_apply = manager in {self._spec.manager, self.reconcile.writer.name} and entry.get("operation") == "Apply"
+        return not is_our_apply and manager not in self._spec.take_from
+
+    def _at_risk_in_shared_object(self, live: KubeObject) -> dict[managed_fields.FieldPath, str]:
+        """Protect everyone's values in someone else's object, and the other contributions in our own."""
+        if not provenance.is_own(self.reconcile, live):
+            return atomic_values.at_risk(live, self.body, self._is_another_managers)
+        others = provenance.contributors(self.reconcile, live) - {self._spec.manager}
+        found = atomic_values.at_risk(live, self.body, lambda entry: entry.get("manager") in others)
+        # If all parents apply the same list, one of them must be the first to apply a new version of it.
+        ours = managed_fields.applied_paths(live, self._spec.manager)
+        return {path: manager for path, manager in found.items() if path not in ours}
+
+    async def _require_kept(self, stored: KubeObject, at_risk: dict[managed_fields.FieldPath, str]) -> None:
+        if not at_risk:
+            return
+        trial = Attempt(self.body, self.body, stored, stored)
+        request = await apply_request(self.reconcile, self._spec, trial, force=True)
+        result = await self.reconcile.writer.dry_run(self.resource, self.key, request)
+        if result:  # otherwise the object is gone, which the apply itself will report
+            may_add = not self.targets_reconciled_object
+            atomic_values.require_kept(self.resource, stored, result, at_risk, may_add=may_add)
 
     def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
         """Count only the references that our field manager owns or takes over, since an apply leaves the others alone.
@@ -377,7 +435,10 @@ class Apply(Verb):
         if "resourceVersion" in self._spec.preconditions and not is_field_conflict:
             raise error  # the caller's own precondition has failed, and it would fail again
         live = await self._read()
+        if live and is_another_object(self._uid, live.uid):
+            return live  # `detect_noop` reports that it was recreated
         if live and is_field_conflict and self._spec.shared and not self._may_force(attempt.before):
+            self._has_met_field_conflict = True
             if not self._may_force(live):
                 raise adoption.field_conflict(self.reconcile, self.resource, live, error.message) from None
             return live
@@ -403,7 +464,13 @@ class Apply(Verb):
             uncached=None if is_cached else KubeObject.parse(canonical_json({"metadata": response["metadata"]})),
             not_taken=self._migration.digest(response) if migration_has_ended else 0,
             name_only=self._spec.is_name_only,
+            co_owned=self._co_owned_fields(response),
         )
+
+    def _co_owned_fields(self, obj: KubeObject) -> frozenset[managed_fields.FieldPath]:
+        if not self._spec.shared:
+            return frozenset()
+        return provenance.co_owned_fields(self.reconcile, obj, self._spec.manager)
 
     async def find_fights(self, attempt: Attempt, response: KubeObject, earlier: WriteRecord) -> list[WriteFight]:
         """Describe a deletion, a reverted field, or fields of `take_fields_of` that have come back."""

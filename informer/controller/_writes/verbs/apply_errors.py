@@ -71,10 +71,10 @@ def _about_other_managers(error: ApiError, live: KubeObject, spec: ApplySpec) ->
     if not managers:
         return ""
     names = sorted(managers)
-    return (
-        f"The object also has fields of {' and '.join(map(repr, names))} there, which an apply keeps."
-        f" To remove all of theirs that the body lacks, pass take_fields_of={names!r} to apply()"
-    )
+    cause = f"The object also has fields of {' and '.join(map(repr, names))} there, which an apply keeps."
+    if spec.shared:  # it cannot be combined with take_fields_of
+        return f"{cause} To remove them, call context.edit()"
+    return f"{cause} To remove all of theirs that the body lacks, pass take_fields_of={names!r} to apply()"
 
 
 def _about_defaulted_field(error: ApiError, live: KubeObject, spec: ApplySpec) -> str:

@@ -68,10 +68,10 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
         return False  # the controller reference identifies the object, or it does not matter whose it is
     if reconcile.is_reconciled(spec.resource, spec.key):
         return False
-    if spec.manager == creator_name(reconcile):
-        return False  # get_or_create restores nothing after an edit
     metadata = spec.body["metadata"]
     has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))
+    if spec.manager == creator_name(reconcile):
+        return not (has_labels_or_annotations or references_of(spec.body))  # `delete` needs one of them as evidence
     if spec.manager == reconcile.writer.name:
         if has_labels_or_annotations:
             return False  # these survive an edit of the content just as the marker would

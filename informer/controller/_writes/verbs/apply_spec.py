@@ -15,8 +15,8 @@ from informer._core.resource import Resource
 from informer.controller._names import name_set
 from informer.controller._writes.encode.body import encode_object, locate
 from informer.controller._writes.encode.json_values import Body
-from informer.controller._writes.managed_fields import manager_name
 from informer.controller._writes.ownership.owner_references import references_of, should_be_owned
+from informer.controller._writes.ownership.provenance import contributor_name
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 
 
@@ -105,7 +105,7 @@ class ApplySpec:
         else:
             is_reconciled = reconcile.is_reconciled(resource, key)
             mode = _mode_without_controller(body, adopt=adopt, shared=shared, is_reconciled=is_reconciled)
-        manager = _shared_manager(reconcile) if shared else reconcile.writer.name
+        manager = contributor_name(reconcile) if shared else reconcile.writer.name
         preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
         digest = hash((canonical_json(body), mode is OwnershipMode.CONTROLLER, take_from))
         return cls(resource, key, body, mode, adopt is True, bool(shared), manager, take_from, preconditions, digest)
@@ -154,13 +154,6 @@ def _mode_without_controller(
 
 def _has_only_a_name(body: Mapping[str, Any]) -> bool:
     return body.keys() <= {"apiVersion", "kind", "metadata"} and body["metadata"].keys() <= {"name", "namespace"}
-
-
-def _shared_manager(reconcile: ReconcileWriter) -> str:
-    """Return the field manager for `shared=True`. Clusters have these names stored, so the format must never change."""
-    if reconcile.reconciled:
-        return manager_name(reconcile.writer.name, reconcile.controller, reconcile.key)
-    return manager_name(reconcile.writer.name, reconcile.controller)
 
 
 def _move_string_data(secret: dict[str, Any]) -> None:

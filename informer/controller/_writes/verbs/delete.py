@@ -7,6 +7,7 @@ It also leaves an object whose parent a listing has omitted (see `ownership/omit
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from informer._codec import raw_json
@@ -21,6 +22,8 @@ from informer.controller._writes.record.history import WriteId, WriteRecord
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import LastWrite
 from informer.controller._writes.verb import Attempt, Verb, is_another_object
+
+_log = logging.getLogger("informer.controller")
 
 _READ_REJECTED = {400, 403, 405, 422}
 """The statuses with which RBAC, admission or an aggregated API server rejects one way of reading an object."""
@@ -94,6 +97,9 @@ class Delete(Verb):
             attempt.base = attempt.before = live
             return None
         if self._foreign is False or self._listed_uid:  # in the second case, the listed object has been replaced
+            text = "controller %s: %s does not delete %s %s, which belongs to someone else"
+            extra = {"controller": self.reconcile.controller, "key": self.reconcile.key}
+            _log.info(text, self.reconcile.controller, self.reconcile.key, self.resource, self.key, extra=extra)
             return self._stub("")
         await adoption.require_no_earlier_owner(self.reconcile, self.resource, live)
         raise ValueError(
