@@ -725,9 +725,9 @@ class Context:
                 it defaults to the uid of that object, even if a cache already has another client's replacement.
             resource_version: Unless this is empty, delete the object only if it has not changed since this version.
                 Your own writes count as changes, even those to the status.
-            foreign: What to do with someone else's object. True deletes it. False leaves it without an error, which
-                suits a cleanup. By default the call raises ValueError, unless you pass `uid` or this reconcile has got
-                the object from a listing, such as a lister's `list` or `by_index`.
+            foreign: What to do with someone else's object. True deletes it. False leaves it and logs that at INFO,
+                which suits a cleanup. By default the call raises ValueError, unless you pass `uid` or this reconcile
+                has got the object from a listing, such as a lister's `list` or `by_index`.
 
         Raises:
             ApiError: The server rejected the request or did not respond in time. The status is 409 if the object no
