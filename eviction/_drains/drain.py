@@ -21,7 +21,7 @@ from eviction._drains.send.requests import Client, set_cordoned
 from eviction._drains.uncordons import OwnUncordons, announce_uncordon
 from eviction._metrics import EvictionMetrics
 from eviction._send.evict import CallsApi
-from informer._client.http.api_client import find_api_client, logging_about
+from informer._client.http.api_client import find_api_client
 from informer._core.functions import is_asynchronous
 
 
@@ -234,7 +234,7 @@ async def drain(
     deadline = Deadline(limit_seconds(timeout, "timeout"), clock(), clock)
     client = Client(api, request_seconds=drainer_arguments["request_timeout"])
     run = DrainRun(client, options, volume_wait, deadline, on_progress, on_cordon, OwnUncordons(names))
-    with logging_about(api):
+    with api.logging_about():
         if dry_run:
             await run.dry_run(names)
         else:

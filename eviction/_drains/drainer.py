@@ -54,7 +54,6 @@ from eviction._drains.send.volumes import AttachmentFinder, NodeVolumes
 from eviction._drains.send.watches import OptionalWatch, pod_field_selectors
 from eviction._drains.tally import DrainTally
 from eviction._metrics import DefaultMetrics, EvictionMetrics
-from informer._client.http.api_client import logging_about
 from informer._core.changes import Change, Quarantined, Removed
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
@@ -214,7 +213,7 @@ class Drainer:
     ) -> None:
         _require_types(factory, wake, throttle, metrics)
         request_seconds = limit_seconds(request_timeout, "request_timeout")
-        self._client = Client(factory._library_client, factory.on_unauthorized, request_seconds)
+        self._client = Client(factory._api, factory.on_unauthorized, request_seconds)
         self._options = DrainOptions.from_arguments(
             force=force,
             delete_emptydir_data=delete_emptydir_data,
@@ -262,12 +261,12 @@ class Drainer:
 
         self._create_watches(factory, poll_seconds=min(throttle.interval, retry_seconds))
         if disable_eviction:
-            with logging_about(self._client.api):
+            with self._client.api.logging_about():
                 _log.warning(BYPASS_WARNING)
 
     def _create_watches(self, factory: InformerFactory, *, poll_seconds: float) -> None:
         benefit = "a drain would not have to poll"
-        pod_selectors = pod_field_selectors(self._permitted_nodes, factory._library_client)
+        pod_selectors = pod_field_selectors(self._permitted_nodes, self._client.api.pool_size)
         self._pod_watch = OptionalWatch(factory, [PODS], pod_selectors, decode_pod, self._on_pod, benefit)
         cordoned = ["spec.unschedulable=true"]
         self._node_watch = OptionalWatch(factory, [NODES], cordoned, decode_node, self._on_node, benefit)
@@ -325,7 +324,7 @@ class Drainer:
             drain.was_woken = False
             self._set_expiry(drain, None)
             requeue_seconds = 0.0
-            with logging_about(self._client.api):
+            with self._client.api.logging_about():
                 try:
                     progress = await self._step(drain, deadline or Deadline(), own_volume_wait)
                     requeue_seconds = progress.requeue.delay or 0.0

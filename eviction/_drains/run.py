@@ -150,7 +150,7 @@ class DrainRun:
 
     async def drain(self, names: list[str], parallel: int, drainer_arguments: dict[str, Any]) -> None:
         """Cordon and drain the nodes. The results are left in `latest`."""
-        async with InformerFactory(self.client.api) as factory:
+        async with InformerFactory(self.client.api.as_argument()) as factory:
             drainer = Drainer(factory, wake=lambda name: self._wakeups[name].set(), nodes=names, **drainer_arguments)
             tally = self._tally = DrainTally(drainer_arguments["metrics"], asyncio.get_running_loop().time)
             try:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from eviction._decide.departures import Triage
     from eviction._decide.status import Answer
     from eviction._send.leaving import LeavingPods
+    from informer._client.http.base import Transport
 
 _REQUEST_SECONDS: Final = 30.0
 
@@ -372,7 +373,7 @@ def _with_pods(blocked: Mapping[PodRef, Refusal]) -> list[Refusal]:
 class _Attempt:
     """Sends the evictions for one call of `evict_node`."""
 
-    client: Any
+    client: Transport
     deadline: Deadline
     concurrency: int
     metrics: EvictionMetrics | None

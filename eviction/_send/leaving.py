@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
@@ -21,6 +21,9 @@ from eviction._decide.pods import PodRef
 from eviction._decide.requeue import Requeue, soonest
 from eviction._send import request
 
+if TYPE_CHECKING:
+    from informer._client.http.base import Transport
+
 _LOOKUP_SECONDS: Final = 5.0
 
 
@@ -28,7 +31,7 @@ _LOOKUP_SECONDS: Final = 5.0
 class LeavingPods:
     """The pods of one call, as `Departures.triage` has sorted them. `_now` is the throttle's clock."""
 
-    _client: Any
+    _client: Transport
     _departures: Departures
     triage: Triage
     _deadline: Deadline

@@ -18,7 +18,8 @@ from eviction._decide.fields import read
 from eviction._decide.pods import FINISHED, PodRef
 from eviction._decide.refusal import FOREIGN_JSON, WEB_PAGE, Refusal, RefusalKind, classify, classify_refusal
 from eviction._decide.status import Answer, read_response
-from informer._client.http.api_client import find_api_client, logging_about
+from informer._client.http.api_client import find_api_client
+from informer._client.http.base import Transport
 from informer._client.http.redirects import RedirectedError
 from informer._client.http.single_request import Reply, exchange
 from informer._core.errors import AnswerTooLargeError
@@ -29,14 +30,14 @@ _log = logging.getLogger("eviction.drain")
 V1: Final = "policy/v1"
 V1BETA1: Final = "policy/v1beta1"
 
-_versions: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+_versions: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 
 
-def client_of(api: Any) -> Any:
-    """Return the ApiClient that was passed, or the one inside an API object such as `CoreV1Api`."""
+def client_of(api: object) -> Transport:
+    """Return a transport for the ApiClient that was passed, or for the one inside an API object such as `CoreV1Api`."""
     try:
         client = find_api_client(api, instead="eviction.blocking.drain")
-        _versions.get(client)  # Fail before any request if the client cannot be a key of this table.
+        _versions.get(client.identity)  # Fail before any request if the client cannot be a key of this table.
     except TypeError as error:
         raise TypeError(f"cannot evict with this client: {error}") from None
     return client
@@ -51,7 +52,7 @@ def time_limit(seconds: float | None) -> AbstractAsyncContextManager[asyncio.Tim
 
 
 async def post_eviction(
-    api: Any,
+    api: Transport,
     pod: PodRef,
     limit: float,
     *,
@@ -84,7 +85,7 @@ async def post_eviction(
         if version == V1 and _refuses_v1(answer):
             answer = await post(V1BETA1)
             if not _refuses_v1(answer):
-                _versions[api] = V1BETA1
+                _versions[api.identity] = V1BETA1
         on_answer(answer)
         return answer
 
@@ -92,7 +93,7 @@ async def post_eviction(
 
 
 async def delete_pod(
-    api: Any,
+    api: Transport,
     pod: PodRef,
     limit: float,
     *,
@@ -112,7 +113,7 @@ async def delete_pod(
     return await _refusal_of(send, limit)
 
 
-async def look_up(api: Any, pod: PodRef, limit: float, *, on_forbidden: Callable[[], object]) -> Presence:
+async def look_up(api: Transport, pod: PodRef, limit: float, *, on_forbidden: Callable[[], object]) -> Presence:
     """Ask the API server whether a pod is gone or has finished. Without proof within `limit` seconds, it may be running.
 
     This lists the pod by name, because the roles of a drain allow `list`, but not `get`. A 403 calls `on_forbidden`.
@@ -134,9 +135,9 @@ async def look_up(api: Any, pod: PodRef, limit: float, *, on_forbidden: Callable
         return "may be running"
 
 
-def warn(api: Any, template: str, text: str) -> None:
+def warn(api: Transport, template: str, text: str) -> None:
     """Log a warning about this client's cluster."""
-    with logging_about(api):
+    with api.logging_about():
         _log.warning(template, text)
 
 
@@ -188,17 +189,17 @@ def _refuses_v1(answer: Answer) -> bool:
     return answer.status == 400 and V1 in answer.message
 
 
-async def _version(api: Any, limit: float, on_unauthorized: Callable[[], Awaitable[None]] | None) -> str:
+async def _version(api: Transport, limit: float, on_unauthorized: Callable[[], Awaitable[None]] | None) -> str:
     """Return the Eviction version to send: `policy/v1`, or `policy/v1beta1` before Kubernetes 1.22.
 
     The version is looked up in API discovery once per client.
     """
-    if api not in _versions:
+    if api.identity not in _versions:
         try:
             reply = await exchange(api, "GET", "/api/v1", timeout=limit, on_unauthorized=on_unauthorized)
             resources = json.loads(reply.content or b"").get("resources", ()) if reply.status == 200 else ()
             old = any((one.get("name"), one.get("version")) == ("pods/eviction", "v1beta1") for one in resources)
         except Exception:  # noqa: BLE001 - if discovery fails, the eviction request reports the cause
             return V1
-        _versions[api] = V1BETA1 if old else V1
-    return _versions[api]
+        _versions[api.identity] = V1BETA1 if old else V1
+    return _versions[api.identity]

@@ -11,7 +11,7 @@ from typing import Any
 from informer import checks
 from informer._cli.errors import CommandError, explain, one_line
 from informer._client.discovery import document
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._codec import kube_yaml
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
@@ -40,7 +40,7 @@ def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-async def fetch_crd(api: CallsApi, resource: Resource, server: str, *, for_rules: bool = False) -> Mapping[str, Any]:
+async def fetch_crd(api: Transport, resource: Resource, server: str, *, for_rules: bool = False) -> Mapping[str, Any]:
     """Get the CRD of a resource from the API server. `for_rules` says that `--print-rules` needs it.
 
     Raises:

@@ -112,7 +112,7 @@ async def _drain(
             return
         with suppress(DrainError):  # `_finish` reports the failure from the states in the display
             await drain(
-                client.api,
+                client.api.as_argument(),
                 nodes,
                 timeout=None if ends_at is None else max(ends_at - clock(), 1e-3),  # 0 would mean no limit
                 force=options.force,

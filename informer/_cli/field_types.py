@@ -12,7 +12,7 @@ from typing import Any
 from attrs import evolve
 
 from informer._client.discovery import document
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._codec.fields import Steps
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
@@ -23,7 +23,7 @@ from informer.checks._field_checks import FieldCheck
 _WAIT_SECONDS = 5.0
 
 
-async def with_field_types(api: CallsApi, resource: Resource, options: Sequence[CheckOption]) -> list[FieldCheck]:
+async def with_field_types(api: Transport, resource: Resource, options: Sequence[CheckOption]) -> list[FieldCheck]:
     """Return the checks of the options, in which each `required` check knows the type of its field if possible."""
     schemas = await _schemas(api, resource) if any(one.kind == "required" for one in options) else {}
     return [
@@ -46,7 +46,7 @@ def _narrowed(check: FieldCheck, schema: Mapping[str, Any]) -> FieldCheck:
     return check
 
 
-async def _schemas(api: CallsApi, resource: Resource) -> Mapping[str, Any]:
+async def _schemas(api: Transport, resource: Resource) -> Mapping[str, Any]:
     """Return the schemas of the resource's API version by name. They are unavailable before Kubernetes 1.24."""
     group = f"apis/{resource.group}" if resource.group else "api"
     try:

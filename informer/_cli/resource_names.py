@@ -8,14 +8,14 @@ from collections.abc import Sequence
 
 from informer._cli.errors import CommandError, one_line
 from informer._client.discovery import Discovery, Kind
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._core.resource import Resource
 
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?")
 _NAME = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?")
 
 
-async def resolve(api: CallsApi, text: str, *, verb: str = "list", server: str = "the server") -> Resource:
+async def resolve(api: Transport, text: str, *, verb: str = "list", server: str = "the server") -> Resource:
     """Resolve a resource name by kubectl's rules.
 
     The name is a plural, a singular, a kind in any case or, with the lowest precedence, a short name. It may be

@@ -140,7 +140,7 @@ def _print(
         scope.announce()
         print(*table, sep="\n")
         return
-    context, server = scope.api.context, str(scope.api.configuration.host)
+    context, server = scope.api.context, scope.api.server
     found = render.as_dict(report, scope.resource, scope.namespace, context=context, server=server) | members
     print_report(options, found)
 

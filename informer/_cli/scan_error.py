@@ -20,7 +20,8 @@ from informer._cli.resource_names import resolve
 from informer._cli.target import cluster_name, kubectl_hint, print_report
 from informer._client.connection import open_sender
 from informer._client.discovery import Discovery, Kind
-from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._client.http.base import Transport
+from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError
 from informer._core.problems import excerpt, path_text
 from informer._core.resource import Resource, built_in_kind
@@ -59,7 +60,7 @@ async def run(options: argparse.Namespace) -> int:
             print(f"looking at {search.where} of {search.cluster}", file=sys.stderr, flush=True)
             print(*_table(log, search, render.Style.of(sys.stdout)), sep="\n", flush=True)
         else:
-            report = _as_dict(log, search, api.context, str(api.configuration.host))
+            report = _as_dict(log, search, api.context, api.server)
             print_report(options, report)
     for note in _notes(log, search):
         print(f"note: {note}", file=sys.stderr)
@@ -119,7 +120,7 @@ class _Search:
             Resources without objects or without a CRD are left out.
     """
 
-    def __init__(self, api: CallsApi, cluster: str, options: argparse.Namespace) -> None:
+    def __init__(self, api: Transport, cluster: str, options: argparse.Namespace) -> None:
         self._api, self.cluster, self.options = api, cluster, options
         self.errors: Sequence[Clues] = ()
         self.found: list[Diagnosis] = []
@@ -189,7 +190,7 @@ class _Search:
 
     async def _search(self, resource: Resource, asked: Sequence[tuple[Clues, About]]) -> None:
         source = ApiListerWatcher(
-            self._api,
+            self._api.as_argument(),
             resource,
             namespace=self.options.namespace if resource.namespaced else None,
             label_selector=self.options.selector,

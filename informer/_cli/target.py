@@ -108,7 +108,7 @@ async def open_scope(options: argparse.Namespace, *, verb: str) -> AsyncIterator
             by_schema = checks.by_schema(crd, resource) if options.crd_file or options.crd_schema else None
             namespace = _namespace(options, api, resource)
             source = ApiListerWatcher(
-                api,
+                api.as_argument(),
                 resource,
                 namespace=namespace,
                 label_selector=options.selector,
@@ -124,7 +124,7 @@ async def open_scope(options: argparse.Namespace, *, verb: str) -> AsyncIterator
 def cluster_name(api: Sender) -> str:
     """Return the server's address and the kubeconfig context, for messages."""
     user = f"context {api.context}" if api.context else "the account of this pod"
-    return one_line(f"{api.configuration.host} ({user})")
+    return one_line(f"{api.server} ({user})")
 
 
 def kubectl_hint(options: argparse.Namespace) -> str:

@@ -20,8 +20,9 @@ from attrs import Factory, define, evolve, frozen
 
 from informer._cli.errors import CHUNK_SIZE_ADVICE, may_need_smaller_pages, one_line
 from informer._client.discovery import Discovery
+from informer._client.http.base import Transport
 from informer._client.http.single_request import request
-from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
@@ -69,7 +70,7 @@ class Search:
         unfinished: Why the search ended early, or an empty string if it covered all objects.
     """
 
-    _api: CallsApi
+    _api: Transport
     _resource: Resource
     _namespace: str | None
     _request_timeout: float
@@ -197,7 +198,7 @@ class Search:
             raise
 
     async def _list(self, resource: Resource, token: str, limit: int) -> Page[KubeObject]:
-        source = ApiListerWatcher(self._api, resource, namespace=self._namespace, metadata_only=True)
+        source = ApiListerWatcher(self._api.as_argument(), resource, namespace=self._namespace, metadata_only=True)
         options = ListOptions(limit=limit, continue_token=token, request_timeout=self._request_timeout)
         while True:
             self._count_read()

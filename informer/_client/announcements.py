@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from informer._client.http.api_client import server_of
+from informer._client.http.base import Transport
 from informer._core.resource import Resource
 
 
@@ -35,7 +35,7 @@ _listeners: dict[Callable[[Announcement], None], _Listener] = {}
 
 
 @contextmanager
-def listening(api: object, receive: Callable[[Announcement], None]) -> Iterator[None]:
+def listening(api: Transport, receive: Callable[[Announcement], None]) -> Iterator[None]:
     """Inside the block, call `receive` on the current event loop for each write to a client's API server."""
     _listeners[receive] = _Listener(_server(api), asyncio.get_running_loop(), threading.get_ident())
     try:
@@ -44,7 +44,7 @@ def listening(api: object, receive: Callable[[Announcement], None]) -> Iterator[
         del _listeners[receive]
 
 
-def announce(api: object, write: Announcement, *, known_to: object = None) -> None:
+def announce(api: Transport, write: Announcement, *, known_to: object = None) -> None:
     """Report a write that was made with a client to every listener except `known_to`. Any thread may call this."""
     for receive, listener in _listeners.copy().items():
         if receive == known_to or listener.server != _server(api):
@@ -56,6 +56,6 @@ def announce(api: object, write: Announcement, *, known_to: object = None) -> No
                 listener.loop.call_soon_threadsafe(receive, write)
 
 
-def _server(api: object) -> object:
+def _server(api: Transport) -> object:
     """Identify a client's API server by its address, or else by the client."""
-    return server_of(api) or id(api)
+    return api.server or id(api.identity)

@@ -8,9 +8,9 @@ from typing import Any
 
 from attrs import define, field, frozen
 
+from informer._client.http.base import Transport
 from informer._client.http.single_request import request
 from informer._client.http.transport import status_error
-from informer._client.lister_watcher import CallsApi
 from informer._codec import raw_json
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
@@ -61,7 +61,7 @@ class Discovery:
             server is down. The results still contain the other groups.
     """
 
-    _api: CallsApi
+    _api: Transport
     failures: dict[str, ApiError] = field(factory=dict)
     _everything: Sequence[Sequence[Kind]] = ()
 
@@ -141,7 +141,7 @@ class Discovery:
             raise
 
 
-async def document(api: CallsApi, path: str) -> Mapping[str, Any]:
+async def document(api: Transport, path: str) -> Mapping[str, Any]:
     """GET a path and return its JSON object.
 
     Raises:

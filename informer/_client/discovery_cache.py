@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from attrs import Factory, define
 
 from informer._client.discovery import Discovery, Kind
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._core.errors import ApiError
 
 KEEP_SECONDS = 300.0
@@ -33,7 +33,7 @@ class _Entry:
 class DiscoveryCache:
     """Caches discovery documents. Concurrent callers for one API version share one request."""
 
-    def __init__(self, api: CallsApi) -> None:
+    def __init__(self, api: Transport) -> None:
         self._discovery = Discovery(api)
         self._entries: dict[tuple[str, str], _Entry] = {}
 

@@ -12,11 +12,11 @@ import difflib
 import math
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any
 
 from attrs import define, field, frozen
 
 from informer._client.discovery import Discovery, Kind
+from informer._client.http.base import Transport
 from informer._core.errors import ApiError
 from informer._core.portable_timeout import portable
 from informer._core.problems import excerpt
@@ -42,7 +42,7 @@ class _Hint:
 class NotServedHint:
     """Appends an explanation to the 404 errors of one resource."""
 
-    _api: Any
+    _api: Transport
     _resource: Resource
     _hint: _Hint = field(default=_Hint(), init=False)
     _expires_at: float = field(default=-math.inf, init=False)
@@ -68,7 +68,7 @@ def similar_plural(plural: str, served: Iterable[str]) -> str | None:
     return next(iter(difflib.get_close_matches(plural, served, n=1, cutoff=_SIMILARITY)), None)
 
 
-async def _find_hint(api: Any, resource: Resource) -> _Hint:
+async def _find_hint(api: Transport, resource: Resource) -> _Hint:
     with suppress(ApiError, TimeoutError):
         async with portable(asyncio.timeout(_DISCOVERY_SECONDS)):
             if hint := await _from_discovery(Discovery(api), resource):

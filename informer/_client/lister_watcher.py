@@ -13,13 +13,14 @@ import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, contextmanager
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from attrs import evolve
 
 from informer._client.decoder import ItemDecoder
 from informer._client.http import credentials, transport
-from informer._client.http.api_client import find_api_client, server_of
+from informer._client.http.api_client import find_api_client
+from informer._client.http.base import CallsApi, Transport
 from informer._client.http.body import READ_AHEAD, Body, has_overflowed
 from informer._client.list_reader import ListReader
 from informer._client.selection import KindFilter, Selection
@@ -46,17 +47,6 @@ _NO_REUSE = {"Connection": "close"}
 
 _open_watches: dict[int, int] = {}
 """The number of open watches of each client. The key is the client's `id()`, because it may not be hashable."""
-
-
-class CallsApi(Protocol):
-    """The interface that the library needs from a client.
-
-    Both `kubernetes_asyncio.client.ApiClient` and `kubernetes.aio.client.ApiClient` implement it.
-    """
-
-    async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
-        """Send one request with the client's own authentication, proxy and TLS settings."""
-        ...
 
 
 class ApiListerWatcher:
@@ -120,7 +110,7 @@ class ApiListerWatcher:
         self._resource = resource
         self._path = resource.path(namespace)
         self._api = find_api_client(api_client, instead="informer.blocking.InformerFactory")
-        origin = Origin(server_of(self._api), namespace or "", field_selector or "", label_selector or "")
+        origin = Origin(self._api.server, namespace or "", field_selector or "", label_selector or "")
         self._info = SourceInfo(origin=origin)
         self._selection = Selection(
             resource, namespace or "", label_selector, field_selector, shard, filter_labels=filter_labels
@@ -291,7 +281,7 @@ class ApiListerWatcher:
         headers: Mapping[str, str],
     ) -> AsyncIterator[Any]:
         what = f"{verb} {self._resource}"
-        token = credentials.fingerprint(self._api)
+        token = self._api.token_fingerprint()
         try:
             async with transport.get(
                 self._api,
@@ -322,7 +312,7 @@ class ApiListerWatcher:
                 async with portable(asyncio.timeout(credentials.REFRESH_SECONDS)):
                     await self._on_unauthorized()
             else:
-                await credentials.refresh(self._api, refused)
+                await self._api.renew_credentials(refused)
         except credentials.NoFreshTokenError as error:
             if self._is_new_refresh_error(error):
                 _log.warning("%s: the server refused the token, and there is no fresh one: %s", what, error)
@@ -337,9 +327,9 @@ class ApiListerWatcher:
 
 
 @contextmanager
-def _counted(api: object) -> Iterator[int]:
+def _counted(api: Transport) -> Iterator[int]:
     """Count a watch as open during the block, and yield the number of other watches that the client has open."""
-    key = id(api)
+    key = id(api.identity)
     others = _open_watches.get(key, 0)
     _open_watches[key] = others + 1
     try:

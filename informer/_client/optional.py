@@ -13,8 +13,9 @@ from attrs import Factory, define, evolve
 
 from informer._client.discovery import CRDS, document
 from informer._client.hints import NotServedHint, similar_plural
+from informer._client.http.base import Transport
 from informer._client.http.single_request import request
-from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError, is_gone, not_served
 from informer._core.objects import KubeObject
 from informer._core.problems import excerpt
@@ -68,7 +69,7 @@ class OptionalListerWatcher:
     on new connections.
     """
 
-    def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
+    def __init__(self, source: ApiListerWatcher, api: Transport) -> None:
         self.resource = source.resource
         self.shard = source.shard
         self.metadata_only = source.metadata_only
@@ -258,7 +259,7 @@ class _Keys:
             self._listed.discard(key)
 
 
-async def _is_cluster_scoped(api: CallsApi, resource: Resource) -> bool:
+async def _is_cluster_scoped(api: Transport, resource: Resource) -> bool:
     """Return whether discovery lists the resource as cluster-scoped. Return False if discovery cannot be read."""
     root = "/apis" if resource.group else "/api"
     try:
@@ -269,7 +270,7 @@ async def _is_cluster_scoped(api: CallsApi, resource: Resource) -> bool:
     return any(kind.get("name") == resource.plural and kind.get("namespaced") is False for kind in kinds)
 
 
-async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
+async def _definition_is_gone(api: Transport, resource: Resource) -> bool:
     """Return whether the resource needs a CRD or an APIService, and neither exists.
 
     Both are stored in etcd, so every API server gives the same result, whatever its version.
@@ -294,7 +295,7 @@ async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
     return isinstance(spec, dict) and not spec.get("service")
 
 
-async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
+async def _served_plurals(api: Transport, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
     """Return the plurals that the server serves in each version of the resource's group.
 
     Args:

@@ -12,8 +12,8 @@ from attrs import evolve, fields_dict, frozen
 
 from informer._client.hints import NotServedHint
 from informer._client.http.api_client import find_api_client
-from informer._client.http.lazy_client import LazyClient, for_program
-from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._client.http.base import CallsApi
+from informer._client.lister_watcher import ApiListerWatcher
 from informer._client.optional import OptionalListerWatcher
 from informer._client.shard import Shard, require_shard
 from informer._core._aio import BackgroundTasks
@@ -456,7 +456,7 @@ class InformerFactory:
         wrapper.
         """
         client = ApiListerWatcher(
-            self._api,
+            self._api.as_argument(),
             selection.resource,
             namespace=namespace,
             label_selector=selection.label_selector,
@@ -509,12 +509,7 @@ class InformerFactory:
         """The `ApiClient` that the informers share. It is typed `Any`, so that the API classes of both client packages
         accept it.
         """
-        return for_program(self._api)
-
-    @property
-    def _library_client(self) -> Any:
-        """The client for the library's own requests. Unlike `api_client`, this never creates a lazy `ApiClient`."""
-        return self._api if isinstance(self._api, LazyClient) else self.api_client
+        return self._api.for_program()
 
     @property
     def on_unauthorized(self) -> Callable[[], Awaitable[None]] | None:

@@ -24,7 +24,8 @@ from attrs import frozen
 from informer._cache.failure_log import describe
 from informer._cache.reflector import BUGS
 from informer._client.hints import NotServedHint
-from informer._client.lister_watcher import ApiListerWatcher, CallsApi
+from informer._client.http.base import Transport
+from informer._client.lister_watcher import ApiListerWatcher
 from informer._core import logs
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import ApiError, SyncError
@@ -85,14 +86,14 @@ class Observer:
     """
 
     def __init__(
-        self, api: CallsApi, resource: Resource, name: str, namespace: str, model: type[Any] | None = None
+        self, api: Transport, resource: Resource, name: str, namespace: str, model: type[Any] | None = None
     ) -> None:
         _require_one_object(resource, name, namespace)
         self._resource = resource
         self._key = make_key(namespace, name)
         self.subject = f"{resource} {self._key}"
         # RBAC matches this selector against `resourceNames`, so a Role for just this object is enough.
-        client = ApiListerWatcher(api, resource, namespace=namespace, field_selector=name_selector(name))
+        client = ApiListerWatcher(api.as_argument(), resource, namespace=namespace, field_selector=name_selector(name))
         client._explain_not_found = NotServedHint(api, resource).add_to
         self._server = SourceInfo.of(client).origin.server
         self._fallback = PollingFallback(client, self._key)

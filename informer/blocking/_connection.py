@@ -12,7 +12,7 @@ from typing import Any, NoReturn, Protocol, Self, TypeAlias, TypeVar
 
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import CallsApi, Transport
 from informer._core.loop_thread import CallBack, LoopThread
 from informer._informers.factory import InformerFactory
 
@@ -26,7 +26,7 @@ class Connection:
     from any thread, but not in a forked child. It has no methods for sending your own requests.
     """
 
-    def __init__(self, client: AbstractAsyncContextManager[CallsApi]) -> None:
+    def __init__(self, client: AbstractAsyncContextManager[Transport]) -> None:
         self._thread = LoopThread(self._open(client), "the connection", loop_factory=_new_loop)
         # The running asyncio factories, each with the function that stops its blocking twin.
         self._factories: dict[InformerFactory, Callable[[], None]] = {}
@@ -40,7 +40,7 @@ class Connection:
             raise
 
     @asynccontextmanager
-    async def _open(self, client: AbstractAsyncContextManager[CallsApi]) -> AsyncIterator[CallsApi]:
+    async def _open(self, client: AbstractAsyncContextManager[Transport]) -> AsyncIterator[Transport]:
         async with client as api:
             yield api
             # Any that are left at the exit of the process would log failed requests once the client is closed.
@@ -86,7 +86,7 @@ class _ApiClient(Protocol):
 
 class _Api(Protocol):
     @property
-    def api_client(self) -> Any: ...
+    def api_client(self) -> object: ...
 
 
 Client: TypeAlias = _ApiClient | _Api | Connection
@@ -121,6 +121,6 @@ def run(client: Client, function: Callable[[CallsApi, CallBack], Awaitable[T]]) 
     """
     if isinstance(client, Connection):
         thread = client._thread
-        return thread.run(partial(function, thread.value))
+        return thread.run(partial(function, thread.value.as_argument()))
     with Connection(Borrowed(client)) as temporary:
         return run(temporary, function)

@@ -24,6 +24,7 @@ from weakref import WeakSet
 
 from informer._cache.handlers import Handler
 from informer._client.connection.borrowed import Borrowed
+from informer._client.http.base import Transport
 from informer._core.errors import InformerError, SyncError
 from informer._core.loop_thread import CLEANUP_SECONDS, CallBack, LoopThread, wait_for_thread
 from informer._informers.factory import InformerFactory
@@ -168,8 +169,8 @@ class Lifetime:
         if self.stopping:  # A signal handler or another thread has called `stop` meanwhile.
             self.stop()
 
-    async def _start_factory(self, api: Any) -> None:
-        self.factory = InformerFactory(api, options=self._options, on_failure=self._failed)
+    async def _start_factory(self, api: Transport) -> None:
+        self.factory = InformerFactory(api.as_argument(), options=self._options, on_failure=self._failed)
         await self.factory.start()
 
     def _failed(self, error: BaseException) -> None:

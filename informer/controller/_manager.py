@@ -24,9 +24,9 @@ from attrs import evolve
 
 from informer._client.announcements import listening
 from informer._client.connection import connect, open_lazy_client
-from informer._client.http.api_client import find_api_client, server_of
-from informer._client.http.lazy_client import for_program
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.api_client import find_api_client
+from informer._client.http.base import CallsApi, Transport
+from informer._client.http.lazy_client import LazyTransport
 from informer._core import logs
 from informer._core._aio import plain
 from informer._core.arguments import require_string, wrong_type
@@ -162,7 +162,7 @@ class Manager:
         self.name = name
         self._election = leader_election
         self._elector = None if isinstance(leader_election, bool) else leader_election
-        self._api: Any = None if api is None else find_api_client(api)
+        self._transport = None if api is None else find_api_client(api)
         self._lazy_api = lazy_api
         self._bind_host = host
         self._port = port
@@ -218,12 +218,21 @@ class Manager:
             RuntimeError: No `api` was passed, and the manager has not been entered or started yet. With
                 `lazy_api=True`, also if the first read happens in another thread or after the manager has stopped.
         """
-        if self._api is None:
+        return self._api.for_program()
+
+    @property
+    def _api(self) -> Transport:
+        if self._transport is None:
             raise RuntimeError(
                 f"manager {self.name!r} has not been started, so it has no client yet;"
                 " use it inside `async with manager:`, or await manager.start() first"
             )
-        return for_program(self._api)
+        return self._transport
+
+    @property
+    def _server(self) -> str:
+        """The URL of the API server, or an empty string if the manager has no client yet."""
+        return "" if self._transport is None else self._transport.server
 
     @property
     def leads(self) -> bool:
@@ -259,19 +268,27 @@ class Manager:
         if self._handle_signals:
             self._stack.enter_context(on_signals(self._on_signal))
         self._stack.enter_context(observing_manager(self._registry, self.name))
-        if self._api is None:
-            # Lazy is not the default. Under a CPU limit and without cached bytecode, importing kubernetes-asyncio in a
-            # reconcile blocks the event loop for long enough that the leader loses its Lease.
-            self._api = await self._stack.enter_async_context(open_lazy_client() if self._lazy_api else connect())
-        LAST_ENTERED[getattr(getattr(self._api, "configuration", None), "host", "")] = time.monotonic()
+        if self._transport is None:
+            self._transport = await self._connect()
+        LAST_ENTERED[self._api.server] = time.monotonic()
         if self._election is True:
             options: dict[str, Any] = {} if self._on_fatal is None else {"on_fatal": self._on_fatal}
-            self._elector = LeaderElector(self._api, self.name, **options)
+            self._elector = LeaderElector(self._api.as_argument(), self.name, **options)
         if self._port is not None:
             probes = {"/livez": self._liveness, "/readyz": self._readiness}
             await self._stack.enter_async_context(serving(self._bind_host, self._port, probes, self._registry))
-        self.factory = await self._stack.enter_async_context(InformerFactory(self._api, options=self._options))
+        self.factory = await self._stack.enter_async_context(
+            InformerFactory(self._api.as_argument(), options=self._options)
+        )
         self._stack.push_async_callback(self._end_run)
+
+    async def _connect(self) -> Transport:
+        # Lazy is not the default. Under a CPU limit and without cached bytecode, importing kubernetes-asyncio in a
+        # reconcile blocks the event loop for long enough that the leader loses its Lease.
+        if self._lazy_api:
+            sender, create_api_client = await self._stack.enter_async_context(open_lazy_client())
+            return LazyTransport(sender, create_api_client)
+        return find_api_client(await self._stack.enter_async_context(connect()))
 
     async def _end_run(self) -> None:
         """Stop a `run()` in another task. It would otherwise keep the Lease after the informers have stopped."""
@@ -513,7 +530,7 @@ class Manager:
         This is not an error, because an operator may copy objects between clusters, and one server may have two
         addresses.
         """
-        ours = server_of(self._api)
+        ours = self._server
         theirs = next((scope.info.origin.server for scope in informer._scopes.values()), "")
         if ours and theirs and ours != theirs:
             text = (
@@ -562,7 +579,7 @@ class Manager:
             await asyncio.wait({work})
         else:
             self._ended.clear()
-            with logs.working_for(server_of(self._api)):
+            with logs.working_for(self._server):
                 work = self._running = QuietTask(self._lead_and_work(), name=f"controllers of {self.name}")
             await self._supervise(work)
         if not work.cancelled() and (error := work.exception()) is not None:
@@ -724,7 +741,7 @@ class Manager:
         for controller in self._controllers.values():
             for informer in controller._listens_to:
                 origin = informer._origin
-                if id(origin) in known or not origin.server or origin.server != server_of(self._api):
+                if id(origin) in known or not origin.server or origin.server != self._server:
                     continue  # it is the factory's, or of another cluster or a custom source
                 known.add(id(origin))
                 if not all(scope.cache.ended for scope in informer._scopes.values()):

@@ -14,9 +14,9 @@ from typing import Any
 import msgspec
 
 from informer import connect
-from informer._client.http.api_client import send
 from tests.bench.measure import begin
 from tests.bench.process import Bursts, bring_updates
+from tests.sending import send
 
 
 class _Metadata(msgspec.Struct, gc=False, rename="camel"):

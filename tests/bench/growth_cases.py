@@ -27,7 +27,6 @@ from informer import (
     checks,
 )
 from informer._client.decoder import ItemDecoder
-from informer._client.http import single_request
 from informer._client.list_reader import ListReader
 from informer._codec import kube_yaml, metadata
 from informer._core.selectors import compile_label_selector
@@ -39,6 +38,7 @@ from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
 from tests.checks.schema_cases import crd
 from tests.controller.operating import WEBSITES, once, website
+from tests.sending import request
 from tests.support import WIDGETS
 
 Meter: TypeAlias = AbstractContextManager[object]
@@ -89,7 +89,7 @@ async def oversized_response(size: int, meter: Meter) -> None:
     async with FakeApiServer() as server, server.api_client() as api:
         server.faults.add(match(), faults.Answer(200, body, headers={"Content-Encoding": "gzip"}))
         with meter, pytest.raises(AnswerTooLargeError):
-            await single_request.request(api, "GET", "/api/v1", timeout=30)
+            await request(api, "GET", "/api/v1", timeout=30)
 
 
 async def updates_of_one_label(size: int, meter: Meter) -> None:

@@ -22,9 +22,9 @@ import aiohttp
 from aiohttp import web
 
 from informer import connect
-from informer._client.http.api_client import send
 from tests.bench.objects import PODS, WORKLOADS, namespace
 from tests.bench.process import cpu_of
+from tests.sending import send
 
 _WRITERS = 16
 _PREFIXES = {"pods": b"/registry/pods", "workloads": b"/registry/bench.example.com/workloads"}

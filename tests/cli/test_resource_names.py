@@ -6,10 +6,10 @@ import pytest
 
 from informer import Resource
 from informer._cli.errors import CommandError
-from informer._cli.resource_names import resolve
 from informer._core.errors import ApiError
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, PODS
+from tests.sending import resolve
 
 KARPENTER = Resource("karpenter.sh", "v1", "nodepools", kind="NodePool", namespaced=False)
 METRICS = Resource("metrics.k8s.io", "v1beta1", "pods", kind="PodMetrics")

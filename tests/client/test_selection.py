@@ -12,6 +12,7 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
+from informer._client.http.api_client import find_api_client
 from informer.controller._writes.send.writer import Writer
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
@@ -89,7 +90,7 @@ async def test_read_by_name_ignores_other_objects() -> None:
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), faults.Answer(200, {"items": [widget("a"), widget("b")]}), times=None)
         unused: Any = None
-        writer = Writer(api, "test", unused, lambda: [factory.informer(WIDGETS)], unused, unused)
+        writer = Writer(find_api_client(api), "test", unused, lambda: [factory.informer(WIDGETS)], unused, unused)
         assert [obj and obj.name for obj in [await writer.read(WIDGETS, f"shop/{name}") for name in "bc"]] == [
             "b",
             None,

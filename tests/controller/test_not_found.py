@@ -8,13 +8,13 @@ import pickle
 import pytest
 
 from informer import ApiError, KubeObject, QuarantinedObject
-from informer._client.http.single_request import request
 from informer._core.errors import is_gone, not_served
 from informer.controller import Context
 from informer.resources import CLUSTER_ROLES
 from informer.testing import FakeApiServer, faults, match
 from informer.testing._apiserver.api_errors import status_body
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website
+from tests.sending import request
 
 
 def status(message: str, **details: str) -> faults.Answer:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, InformerFactory, Resource, SharedInformer, checks
-from informer._client.http.api_client import server_of
+from informer._client.http.api_client import find_api_client
 from informer._core import logs
 from informer.controller import LeaderElector, Manager, TerminalError
 from informer.testing import FakeApiServer, faults, match
@@ -76,7 +76,7 @@ async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixtur
     `%20` in the URL should not be mistaken for a logging placeholder.
     """
     async with open_client("kubernetes_asyncio", "http://me:s3cret@127.0.0.1:1/a%20b/") as api:
-        with logs.working_for("other"), logs.working_for(server_of(api)):
+        with logs.working_for("other"), logs.working_for(find_api_client(api).server):
             logging.getLogger("informer.api").warning("%s" if arguments else "x", *arguments)
     assert caplog.messages == ["[http://127.0.0.1:1/a%20b] x"]
 

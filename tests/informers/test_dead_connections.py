@@ -15,11 +15,11 @@ import pytest
 from yarl import URL
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
-from informer._client.http.single_request import request
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Exchange, Proceed
 from tests.balancer import Balancer, balancer
 from tests.clients import CLIENTS, open_client
+from tests.sending import request
 from tests.support import CLUSTERS, WIDGETS
 
 FAULT_EXAMPLES = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "12"))

@@ -25,11 +25,11 @@ from informer import (
     SyncError,
     WatchOptions,
 )
-from informer._client.http.api_client import send
 from tests.processes import CHILD_SECONDS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.servers import OwnServer, own_server
 from tests.real.watching import Counting, followed
+from tests.sending import send
 
 pytestmark = pytest.mark.real
 

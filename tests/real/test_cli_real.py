@@ -15,8 +15,8 @@ from informer import Resource
 from informer._cli.errors import CommandError
 from informer._cli.main import execute
 from informer._cli.parser import parse
-from informer._cli.resource_names import resolve
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, may_read, token_of
+from tests.sending import resolve
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -9,13 +9,13 @@ from contextlib import nullcontext
 import pytest
 
 from informer import ApiError
-from informer._client.http.single_request import request
 from informer.resources import SECRETS
 from tests.controller.managing import managing
 from tests.controller.writes.concurrent_edits import ConcurrentEdits
 from tests.controller.writes.generated_edits import GeneratedEdits, each_form
 from tests.models.reading import each_library
 from tests.real.clusters import Cluster
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

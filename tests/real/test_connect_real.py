@@ -19,7 +19,6 @@ from kubernetes_asyncio.client import CoreV1Api
 from kubernetes_asyncio.watch import Watch
 
 from informer import ApiError, ApiListerWatcher, ConfigError, InformerFactory, ListOptions, Resource, connect
-from informer._client.http.single_request import request
 from informer._codec import kube_yaml
 from informer.controller import LeaderElector
 from tests.kubeconfigs import V1, Plugin, data, isolate, write
@@ -27,6 +26,7 @@ from tests.processes import finished
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, token_of, wait_until
 from tests.real.test_certificates_real import authority_of
 from tests.real.watching import until
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 

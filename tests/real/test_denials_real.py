@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from informer import ApiError, Resource
-from informer._client.http import single_request
 from informer.resources import SECRETS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.security.secrets import ENCODED, Outlet
+from tests.sending import request
 
 pytestmark = pytest.mark.real
 
@@ -35,7 +35,7 @@ async def test_denial_that_quotes_a_secret_is_hidden(core: Cluster) -> None:
     async def denial(*, sensitive: bool) -> ApiError | None:
         body = {"metadata": {"name": "login"}, "data": {"password": ENCODED}}
         try:
-            await single_request.request(
+            await request(
                 core.client,
                 "POST",
                 SECRETS.path(name),

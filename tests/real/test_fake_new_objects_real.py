@@ -11,6 +11,7 @@ import pytest
 
 from informer import Resource, resources
 from informer._client.discovery import Discovery
+from informer._client.http.api_client import find_api_client
 from informer.testing import FakeApiServer
 from tests.crds import crd
 from tests.real.clusters import CRDS
@@ -88,7 +89,9 @@ async def test_crd_conditions_and_discovery_match_the_real_server(core, options)
     async with FakeApiServer([CRDS], install_crds=True) as server, server.api_client() as api:
         server.create(CRDS, definition)
         for version in ("v1", "v2"):
-            assert await Discovery(api).kinds(group, version) == await Discovery(core.client).kinds(group, version)
+            assert await Discovery(find_api_client(api)).kinds(group, version) == await Discovery(
+                find_api_client(core.client)
+            ).kinds(group, version)
     name = definition["metadata"]["name"]
     real, fake = await core.get(CRDS, name), server.get(CRDS, name)
     assert without_times(fake["status"]["conditions"]) == without_times(real["status"]["conditions"])

@@ -15,12 +15,12 @@ from prometheus_client import CollectorRegistry
 
 from eviction import drain
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, connect
-from informer._client.http.single_request import request
 from informer.controller import Context, LeaderElector, Manager
 from tests.real.clusters import GIVE_UP_SECONDS, MERGE, Cluster
 from tests.real.draining import Pool
 from tests.real.watching import until
 from tests.security.tls import _pass_on
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 

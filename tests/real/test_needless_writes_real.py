@@ -14,13 +14,13 @@ import pytest
 from attrs import evolve
 
 from informer import ApiError, KubeObject, Resource
-from informer._client.http.single_request import request
 from informer.controller._writes.noop.server_side_apply import matches_body
 from tests.controller.operating import CONFIG_MAPS
 from tests.controller.writes.judge import APPLY, Judge
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, MERGE, Cluster, wait_until
 from tests.real.shop import DEPLOYMENTS, SERVICES
 from tests.real.test_writes_real import OWNERS, during_a_run
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

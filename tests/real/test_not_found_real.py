@@ -6,10 +6,10 @@ import pytest
 from attrs import evolve
 
 from informer import ApiError, InformerFactory, SyncError
-from informer._client.http.single_request import request
 from informer._core.errors import is_gone
 from informer.resources import CLUSTER_ROLES, CONFIG_MAPS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -14,13 +14,13 @@ import pytest
 from attrs import Factory, frozen
 
 from informer import ApiError, ConfigError, connect
-from informer._client.http.single_request import request
 from informer._codec import kube_yaml
 from tests.kubeconfigs import data, isolate, write
 from tests.oidc import Provider, jwt, serving
 from tests.processes import finished
 from tests.real.clusters import GIVE_UP_SECONDS
 from tests.security.tls import Authority
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("core_kubeconfig")]
 

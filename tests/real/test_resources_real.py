@@ -6,6 +6,7 @@ import pytest
 
 from informer import resources
 from informer._client.discovery import CRDS, Discovery
+from informer._client.http.api_client import find_api_client
 from tests.docs.pages import page, tables
 from tests.real.clusters import Cluster
 
@@ -27,7 +28,7 @@ async def test_constants_match_an_old_server(old: Cluster) -> None:
 
 
 async def compare_with_discovery(cluster: Cluster) -> None:
-    preferred, others = await Discovery(await cluster.api_client()).everything()
+    preferred, others = await Discovery(find_api_client(await cluster.api_client())).everything()
     custom = {crd["spec"]["group"] for crd in (await cluster.request("GET", CRDS))["items"]}
     served = {
         (kind.full_name, kind.kind, kind.namespaced)

@@ -17,6 +17,7 @@ from informer import (
     NotFollowedError,
     Resource,
 )
+from informer._client.http.api_client import find_api_client
 from informer._client.optional import OptionalListerWatcher
 from informer._health.status import NOT_INSTALLED
 from tests.controller.managing import Calls, managing, named
@@ -70,7 +71,7 @@ async def test_listing_an_optional_resource_detects_that_its_crd_was_deleted(cor
     widgets = await core.widgets()
     await core.create(widgets, named(f"{await core.namespace()}/w"))
     await core.discovered(widgets)
-    source = OptionalListerWatcher(ApiListerWatcher(core.client, widgets), core.client)
+    source = OptionalListerWatcher(ApiListerWatcher(core.client, widgets), find_api_client(core.client))
     assert len((await source.list(ListOptions())).items) == 1
     await core.delete(CRDS, f"widgets.{widgets.group}")
 

@@ -7,7 +7,6 @@ import uuid
 import pytest
 
 from informer import ApiError, Resource
-from informer._client.http import single_request
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS, SECRETS
 from informer.testing import FakeApiServer
 from tests.controller.writes import ignored_fields
@@ -15,6 +14,7 @@ from tests.crds import crd
 from tests.models.reading import REQUIRED, make
 from tests.real.clusters import CRDS
 from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
@@ -185,7 +185,5 @@ async def test_rejected_sensitive_custom_resource_is_not_quoted(core):
     for method, path, body, options in writes:
         for sensitive in (False, True):
             with pytest.raises(ApiError) as caught:
-                await single_request.request(
-                    core.client, method, path, body=body, timeout=30, sensitive=sensitive, **options
-                )
+                await request(core.client, method, path, body=body, timeout=30, sensitive=sensitive, **options)
             assert ("hunter2" in repr(vars(caught.value))) is not sensitive, (method, body)

@@ -18,11 +18,11 @@ from eviction import Outcome, PodRef, RefusalKind, evict
 from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, WatchOptions
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
-from informer._client.http.api_client import send
 from informer.testing import FakeApiServer, faults, match
 from tests.clients import CLIENTS, SENDERS, official_client, open_client
 from tests.kubeconfigs import write
 from tests.security.tls import Authority, tls_front
+from tests.sending import send
 from tests.support import PODS
 
 TOKEN, API_KEY, COOKIE, PROXY_AUTH = "tok3n-of-the-client", "k3y-in-a-header", "session=c00kie", "Basic cHJveHk6cHc="

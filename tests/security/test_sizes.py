@@ -30,6 +30,7 @@ from informer import (
 )
 from informer._client.http import single_request
 from informer.testing import End, FakeApiServer, faults, match
+from tests.sending import request
 from tests.support import PODS
 
 MIB = 1 << 20
@@ -229,7 +230,7 @@ async def test_endless_response_to_a_single_request_is_cut_off(method: str, stat
     with mock.patch.object(single_request, "RESPONSE_BYTES", MIB):
         async with endless.client() as api:
             with pytest.raises(ApiError) as refused:
-                await single_request.request(api, method, "/api/v1", timeout=30)
+                await request(api, method, "/api/v1", timeout=30)
     assert endless.sent < 16 * MIB
     assert isinstance(refused.value, AnswerTooLargeError) if status == 200 else refused.value.status == status
 
@@ -243,9 +244,9 @@ async def test_single_response_may_have_exactly_the_limit(packed: bool):
             match(), faults.Answer(200, gzip.compress(body) if packed else body, headers=headers), times=2
         )
         with mock.patch.object(single_request, "RESPONSE_BYTES", 5000):
-            assert await single_request.request(api, "GET", "/api/v1", timeout=30) == body
+            assert await request(api, "GET", "/api/v1", timeout=30) == body
         with mock.patch.object(single_request, "RESPONSE_BYTES", 4999), pytest.raises(AnswerTooLargeError):
-            await single_request.request(api, "GET", "/api/v1", timeout=30)
+            await request(api, "GET", "/api/v1", timeout=30)
 
 
 async def test_endless_response_to_an_eviction_is_transient():

@@ -17,9 +17,9 @@ import eviction
 from informer import ApiError, ApiListerWatcher, ListOptions, WatchOptions, connect
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
-from informer._client.http.single_request import request
 from tests.clients import CLIENTS, SENDERS, needs_official, official_client, open_client
 from tests.kubeconfigs import isolate, write
+from tests.sending import request
 from tests.support import WIDGETS
 
 from .secrets import PASSWORD, TOKEN

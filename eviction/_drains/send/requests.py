@@ -22,6 +22,7 @@ from eviction._decide.status import MAX_RETRY_AFTER
 from eviction._drains.objects import NODES, PODS, Node, Pod, PodList, decode_pod, require_node_name
 from eviction._send.request import delete_pod, post_eviction
 from informer._client.announcements import Announcement, announce
+from informer._client.http.base import Transport
 from informer._client.http.single_request import exchange
 from informer._client.http.transport import errors_as_api_error
 from informer._client.lister_watcher import ApiListerWatcher
@@ -46,12 +47,12 @@ class Client(NamedTuple):
     """What a drain needs in order to send requests.
 
     Attributes:
-        api: The caller's ApiClient.
+        api: The transport for the caller's client.
         on_unauthorized: Refreshes the credentials after a 401.
         request_seconds: The caller's `request_timeout`, or None for the default limits.
     """
 
-    api: Any
+    api: Transport
     on_unauthorized: Callable[[], Awaitable[None]] | None = None
     request_seconds: float | None = None
 
@@ -60,7 +61,7 @@ class Client(NamedTuple):
     ) -> ApiListerWatcher:
         """Return a `ListerWatcher` for the objects of a resource that match the selectors."""
         return ApiListerWatcher(
-            self.api,
+            self.api.as_argument(),
             resource,
             namespace=namespace,
             field_selector=field_selector,

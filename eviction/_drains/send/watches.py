@@ -35,10 +35,9 @@ _RETRY_AFTER_FORBIDDEN_SECONDS: Final = 300.0
 _MAX_NODES_WATCHED_SEPARATELY: Final = 10
 
 
-def pod_field_selectors(nodes: Collection[str] | None, api_client: Any) -> list[str]:
+def pod_field_selectors(nodes: Collection[str] | None, pool_size: float) -> list[str]:
     """Return the pod informers' field selectors: one per node for a few nodes, or else one for all scheduled pods."""
     # Each watch occupies a connection, so leave most of the client's pool free for other requests.
-    pool_size = getattr(getattr(api_client, "configuration", None), "connection_pool_maxsize", None) or math.inf
     if nodes and len(nodes) <= min(_MAX_NODES_WATCHED_SEPARATELY, pool_size / 4):
         return [f"spec.nodeName={node}" for node in sorted(nodes)]
     return ["spec.nodeName!="]
@@ -142,7 +141,7 @@ class OptionalWatch:
         return oldest
 
     async def _try_list_and_watch(self, resource: Resource) -> None:
-        client = Client(self._factory._library_client, self._factory.on_unauthorized)
+        client = Client(self._factory._api, self._factory.on_unauthorized)
         source = client.source(resource, self._field_selectors[0])
         page = await source.list(ListOptions(limit=1))
         async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=1)):

@@ -4,7 +4,7 @@
 2. From the context's cluster, `route.py` derives the server and proxy, and `tls.py` the SSL context.
 3. From the context's user, `identity.py` gets credentials, with the help of `exec_plugin.py` or `oidc.py` if needed.
 4. `login.py` keeps the credentials and certificates up to date, and `session.py` adds them to each request.
-5. `sender.py` puts that session into a small client, which only serves the library's own requests.
+5. `sender.py` puts that session into a small transport, which only serves the library's own requests.
 6. If the program needs an `ApiClient`, `client.py` creates one on the same session. Only this step imports
    kubernetes-asyncio.
 
@@ -20,7 +20,6 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import TYPE_CHECKING
 
 from informer._client.connection.errors import ConfigError, copy_of
-from informer._client.http.lazy_client import LazyClient
 from informer._core.arguments import wrong_type
 
 if TYPE_CHECKING:
@@ -157,8 +156,8 @@ async def open_sender(
 
 
 @asynccontextmanager
-async def open_lazy_client() -> AsyncIterator[LazyClient]:
-    """Connect like `connect()`, but only create the `ApiClient` if the yielded `LazyClient` is asked for it."""
+async def open_lazy_client() -> AsyncIterator[tuple[Sender, Callable[[], ConnectedClient]]]:
+    """Connect like `connect()`, but yield a `Sender`, and a function that creates the `ApiClient` on its session."""
     from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
 
     loop = asyncio.get_running_loop()
@@ -168,14 +167,14 @@ async def open_lazy_client() -> AsyncIterator[LazyClient]:
     ):
 
         def create() -> ConnectedClient:
-            if sender.rest_client.pool_manager.closed or not _is_running(loop):
+            if sender.session.closed or not _is_running(loop):
                 raise RuntimeError(
                     "with lazy_api=True, the ApiClient can only be created in the event loop of a running manager;"
                     " read manager.api once inside `async with manager:`"
                 )
             return _add_api_client(login, sender, stack)
 
-        yield LazyClient(sender, create)
+        yield sender, create
 
 
 @asynccontextmanager
@@ -208,7 +207,7 @@ def _add_api_client(login: Login, sender: Sender, stack: AsyncExitStack) -> Conn
     """Create an `ApiClient` that shares a sender's login and connections, and is closed with the stack."""
     from informer._client.connection.client import ConnectedClient  # noqa: PLC0415 - imports kubernetes-asyncio
 
-    api = ConnectedClient(login, sender.rest_client.pool_manager)
+    api = ConnectedClient(login, sender.session)
     stack.push_async_callback(api.close)
     return api
 

@@ -10,11 +10,12 @@ The client itself never sends them, because it would block the event loop. Inste
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, cast
 
 from informer._client.connection.errors import ConfigError, plain_config_error
 
 if TYPE_CHECKING:
+    from informer._client.connection.borrowed_route import BlockingClient
     from informer._client.connection.sender import Sender
 
 _API_CLIENT = "kubernetes.client.api_client.ApiClient"
@@ -72,10 +73,10 @@ class Borrowed:
             await self._login.close()
 
 
-def _find_api_client(client: object) -> Any:
+def _find_api_client(client: object) -> BlockingClient:
     for candidate in (client, getattr(client, "api_client", None)):
         if _base_named(candidate, _API_CLIENT):
-            return candidate
+            return cast("BlockingClient", candidate)
     kind = client if isinstance(client, type) else type(client)
     name = f"{kind.__module__}.{kind.__qualname__}"
     what = f"the class {name}; pass an instance, not a class" if kind is client else f"an object of {name}"

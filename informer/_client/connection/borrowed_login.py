@@ -7,11 +7,10 @@ import logging
 import re
 import ssl
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from yarl import URL
 
-from informer._client.connection.borrowed_route import TlsSettings, read_route
+from informer._client.connection.borrowed_route import BlockingClient, TlsSettings, read_route
 from informer._client.connection.errors import ConfigError, plain_config_error
 from informer._client.connection.identity import Credentials
 from informer._core.tasks import create_task
@@ -33,7 +32,7 @@ class BorrowedLogin:
         ConfigError: The client's certificates cannot be loaded.
     """
 
-    def __init__(self, client: Any, server: str) -> None:
+    def __init__(self, client: BlockingClient, server: str) -> None:
         self.credentials = Credentials()
         self.identity_headers: Sequence[tuple[str, str]] = ()
         self.ssl_context: ssl.SSLContext | None = None

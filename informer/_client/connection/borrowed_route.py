@@ -11,7 +11,7 @@ import os
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from attrs import field, frozen
 from yarl import URL
@@ -80,7 +80,16 @@ class Route:
     proxy_headers: Mapping[str, str] = field(repr=False)
 
 
-def read_route(client: Any) -> Route:
+class BlockingClient(Protocol):
+    """The members of the official package's blocking `ApiClient` that the library reads."""
+
+    configuration: Any
+    rest_client: Any
+    default_headers: dict[str, str]
+    cookie: str | None
+
+
+def read_route(client: BlockingClient) -> Route:
     """Return the route that the client's next request would take. This does no I/O.
 
     Raises:

@@ -1,21 +1,21 @@
-"""A small client for the library's own requests, which spares a process the import of kubernetes-asyncio.
+"""A small transport for the library's own requests, which spares a process the import of kubernetes-asyncio.
 
 That import loads every generated API class and model. It takes about 40 MB, and the library uses none of them.
 """
 
 from __future__ import annotations
 
+import copy
 import json
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any
 from urllib.parse import urlencode
 
 import aiohttp
-from attrs import define, frozen
 
 from informer._client.connection.login import Login
 from informer._client.connection.session import Session, Source
+from informer._client.http.base import SESSION_CLOSED, Request, Transport, without_user
 from informer._client.http.tracebacks import without_credentials
 
 # The same limit as kubernetes-asyncio's. Lists and watches do not count against it: see `http/pool.py`.
@@ -25,63 +25,71 @@ _MAX_CONNECTIONS = 100
 _USER_AGENT = "OpenAPI-Generator/kube-informer/python"
 
 
-@frozen
-class _Configuration:
-    host: str
-
-
-@define
-class _RestClient:
-    pool_manager: Session
-
-    async def close(self) -> None:
-        await self.pool_manager.close()
-
-
-class Sender:
-    """A `CallsApi` that sends requests with the credentials and over the route of a `Source`.
-
-    `configuration.host` and `rest_client.pool_manager` are named as in an `ApiClient`, so that `client/http/` treats
-    both alike.
+class Sender(Transport):
+    """Sends requests through the library's own session, with the credentials and over the route of a `Source`.
 
     Attributes:
+        session: The session, which an `ApiClient` can share.
         context: The name of the kubeconfig context, or None for a pod's service account or a borrowed client.
-        namespace: The namespace of the context or the pod, or `default` if there is none.
     """
 
-    def __init__(self, source: Source, host: str, *, headers: Mapping[str, str]) -> None:
-        self.configuration = _Configuration(host)
-        self.rest_client = _RestClient(Session(source, _MAX_CONNECTIONS))
-        self.context: str | None = None
-        self.namespace = "default"
+    def __init__(
+        self,
+        source: Source,
+        host: str,
+        *,
+        headers: Mapping[str, str],
+        context: str | None = None,
+        namespace: str = "default",
+    ) -> None:
+        self.session = Session(source, _MAX_CONNECTIONS)
+        self.context = context
+        self._host = host
+        self._server = without_user(host)
+        self._namespace = namespace
         self._headers = headers
 
-    async def call_api(
-        self,
-        resource_path: str,
-        method: str,
-        /,
-        *_: Any,
-        query_params: Sequence[tuple[str, str]] = (),
-        header_params: Mapping[str, str] | None = None,
-        body: object = None,
-        _request_timeout: aiohttp.ClientTimeout | float | None = None,
-        **_options: Any,
-    ) -> aiohttp.ClientResponse:
-        """Send a request, and return the unread response whatever its status. See `http.api_client.send`."""
-        url = self.configuration.host + resource_path
-        if query_params:
-            url += f"?{urlencode(query_params)}"
-        timeout = _request_timeout
+    @property
+    def server(self) -> str:
+        """The URL of the server."""
+        return self._server
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of the context or the pod, or `default` if there is none."""
+        return self._namespace
+
+    @property
+    def connector(self) -> aiohttp.BaseConnector | None:
+        """The session's connector, or None once it is closed."""
+        connector: aiohttp.BaseConnector | None = self.session.connector
+        return connector
+
+    async def _send(self, request: Request) -> aiohttp.ClientResponse:
+        url = self._host + request.path
+        if request.query:
+            url += f"?{urlencode(request.query)}"
+        timeout, body = request.timeout, request.body
         if not isinstance(timeout, aiohttp.ClientTimeout):
             timeout = aiohttp.ClientTimeout(total=timeout or None)
-        headers = {**self._headers, **(header_params or {})}
+        headers = {**self._headers, **request.headers}
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)
-        return await self.rest_client.pool_manager.request(method, url, headers=headers, data=data, timeout=timeout)
+        try:
+            return await self.session.request(request.method, url, headers=headers, data=data, timeout=timeout)
+        except SESSION_CLOSED as error:
+            if self.session.closed:
+                raise ConnectionResetError("the ApiClient is closed") from error
+            raise
+
+    async def with_own_connections(self) -> Sender:
+        """Return a copy with a new session on the same `Source`."""
+        twin = copy.copy(self)
+        twin.session = self.session.with_own_connections()
+        return twin
 
     async def close(self) -> None:
         """Close all connections."""
-        await self.rest_client.close()
+        await self.session.close()
 
 
 @asynccontextmanager
@@ -90,8 +98,12 @@ async def logged_in(login: Login) -> AsyncIterator[Sender]:
     async with AsyncExitStack() as stack:
         stack.push_async_callback(login.close)
         await without_credentials(login.start)
-        sender = Sender(login, login.host, headers={"User-Agent": _USER_AGENT})
+        sender = Sender(
+            login,
+            login.host,
+            headers={"User-Agent": _USER_AGENT},
+            context=login.context.name,
+            namespace=login.context.namespace,
+        )
         stack.push_async_callback(sender.close)
-        sender.context = login.context.name
-        sender.namespace = login.context.namespace
         yield sender

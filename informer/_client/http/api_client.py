@@ -1,50 +1,64 @@
-"""Sends one request through the caller's `ApiClient`, from kubernetes-asyncio or from the official `kubernetes.aio`.
+"""Adapts the caller's `ApiClient`, from kubernetes-asyncio or from the official `kubernetes.aio`, to a `Transport`.
 
 The only difference between the two is that the official client serializes a request in a separate step, and wraps
-the response.
+the response. The caller may also pass a wrapper that has nothing but `call_api`, so every other member is optional.
+No other module looks into an asynchronous client.
 """
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import inspect
-import re
+import math
 import ssl
 from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import Any
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import TYPE_CHECKING, Any, Protocol, cast
+from weakref import WeakKeyDictionary
 
+from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
-from informer._client.http.lazy_client import current_client
-from informer._client.http.server_warnings import log_warnings
+from informer._client.http.base import SESSION_CLOSED, CallsApi, Request, Transport, without_user
+from informer._client.http.credentials import NoFreshTokenError, fresh_token
 from informer._client.http.tracebacks import without_credentials
-from informer._core import logs
+
+if TYPE_CHECKING:
+    import aiohttp
 
 AUTH = ("BearerToken",)
 # The session settings that `_traits` compares. aiohttp exposes only the first publicly.
 _SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares")
-# aiohttp raises one of these if its session is closed before a request gets a connection. That is not a bug if the
-# client was closed, or if its session was replaced to load a new certificate.
-_SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
+# One lock for each client configuration. Many informers get a 401 at the same time, and one refresh serves them all.
+_locks: WeakKeyDictionary[object, asyncio.Lock] = WeakKeyDictionary()
 
 
-class MalformedResponseError(ConnectionError):
-    """aiohttp could not parse the response as HTTP."""
+class _ApiClient(CallsApi, Protocol):
+    """The members of a client that the adapter uses, each after checking that it exists."""
+
+    configuration: Any
+    rest_client: Any
+
+    async def param_serialize(self, method: str, resource_path: str, /, **options: object) -> Any: ...
+
+    def sanitize_for_serialization(self, value: object, /) -> object: ...
 
 
-def find_api_client(client: Any, *, instead: str = "") -> Any:
-    """Return the given `ApiClient`, or the one inside an API object such as `CoreV1Api`.
+def find_api_client(client: object, *, instead: str = "") -> Transport:
+    """Return a transport for the given `ApiClient`, or for the one inside an API object such as `CoreV1Api`.
 
     A client that could never work is rejected here, instead of failing at its first request.
 
     Args:
-        client: What the user has passed.
+        client: What the user has passed, or a transport that the library passes on, which is returned unchanged.
         instead: The function or class that the error recommends for a blocking client, if there is one.
 
     Raises:
         TypeError: The argument is not a client, or it is the official package's synchronous client.
         ValueError: The client has no server, because it was created before a configuration was loaded.
     """
+    if isinstance(client, Transport):
+        return client
     for candidate in (client, getattr(client, "api_client", None)):
         if _is_blocking(candidate):
             raise TypeError(
@@ -63,12 +77,12 @@ def find_api_client(client: Any, *, instead: str = "") -> Any:
             "the client must be an ApiClient of kubernetes_asyncio or kubernetes.aio, or an API object such as CoreV1Api,"
             f" not {what}" + _advice_about_connect(client, instead)
         )
-    if getattr(getattr(candidate, "configuration", None), "host", None) == "":
+    if _setting(candidate, "host") == "":
         raise ValueError(
             "the ApiClient has no server address; load a configuration before you create the ApiClient,"
             " or use `async with informer.connect() as api`"
         )
-    return candidate
+    return ApiClientTransport(cast("CallsApi", candidate))
 
 
 def _advice_about_connect(client: object, instead: str) -> str:
@@ -83,7 +97,7 @@ def _advice_about_connect(client: object, instead: str) -> str:
     return ""
 
 
-def _is_blocking(client: Any) -> bool:
+def _is_blocking(client: object) -> bool:
     """Return whether this is the official package's synchronous `ApiClient`, or a wrapper that forwards to its methods."""
     serialize = getattr(client, "param_serialize", None)
     if serialize is not None:  # kubernetes 37 or later
@@ -96,53 +110,189 @@ def _is_blocking(client: Any) -> bool:
     return type(getattr(call.__self__, "rest_client", None)).__module__ == "kubernetes.client.rest"
 
 
-def server_of(api: Any) -> str:
-    """Return the URL of a client's server without any user name and password, or an empty string if it is unknown."""
-    host: Any = getattr(getattr(api, "configuration", None), "host", None)
-    is_string = issubclass(type(host), str)  # `isinstance` would also accept the mock that `create_autospec` makes
-    return re.sub(r"(?<=://)[^/]*@", "", host).rstrip("/") if is_string else ""
+class ApiClientTransport(Transport):
+    """Sends each request through the client's `call_api`, so that the caller's headers and wrappers apply.
 
-
-def logging_about(api: Any) -> AbstractContextManager[None]:
-    """Return a `working_for` block for a client's server, or for the caller's server if the client does not show one."""
-    return logs.working_for(server_of(api) or logs.current_server())
-
-
-def connected_session(api: Any) -> Any:
-    """Return the session of a client from `informer.connect`, or None for any other client."""
-    session = getattr(getattr(api, "rest_client", None), "pool_manager", None)
-    return session if hasattr(type(session), "with_own_connections") else None
-
-
-async def with_own_connections(api: Any) -> Any:
-    """Return a copy of a client that shares its settings, headers and credentials, but has its own connection pool.
-
-    Close the copy with `rest_client.close()`. If the client cannot be copied, because it is only a wrapper around
-    `call_api`, has a custom session or has lost its certificate files, the client itself is returned.
+    The client of `informer.connect` is adapted too. `configuration` and `rest_client` are read again for each request,
+    because the caller may replace them, for example to load a new certificate.
     """
-    given = api
-    api = current_client(given)
-    if "rest_client" not in getattr(api, "__dict__", {}):
-        return given
-    twin = copy.copy(api)
-    if session := connected_session(api):
-        twin.rest_client = copy.copy(api.rest_client)
-        twin.rest_client.pool_manager = session.with_own_connections()
-    else:
+
+    def __init__(self, client: CallsApi) -> None:
+        self._client = cast("_ApiClient", client)
+        self._is_official = hasattr(client, "param_serialize")
+
+    @property
+    def server(self) -> str:
+        """The `host` of the client's configuration."""
+        host = _setting(self._client, "host")
+        is_string = issubclass(type(host), str)  # `isinstance` would also accept the mock that `create_autospec` makes
+        return without_user(host) if is_string else ""
+
+    @property
+    def namespace(self) -> str:
+        """The client's namespace, which only the client of `informer.connect` has."""
+        namespace = getattr(self._client, "namespace", None)
+        return namespace if isinstance(namespace, str) else ""
+
+    @property
+    def connector(self) -> aiohttp.BaseConnector | None:
+        """The connector of the client's session."""
+        return getattr(session_of(self._client), "connector", None)
+
+    @property
+    def pool_size(self) -> float:
+        """The `connection_pool_maxsize` of the client's configuration."""
+        return _setting(self._client, "connection_pool_maxsize") or math.inf
+
+    @property
+    def identity(self) -> object:
+        """The client."""
+        return self._client
+
+    async def _send(self, request: Request) -> aiohttp.ClientResponse:
+        rest_before = getattr(self._client, "rest_client", None)
         try:
-            twin.rest_client = type(api.rest_client)(api.configuration)
-        except OSError:  # The files were deleted or partly replaced after the client had loaded them.
-            return given
-    theirs, ours = redirects.session_of(api), redirects.session_of(twin)
-    if _traits(theirs) != _traits(ours):
-        await twin.rest_client.close()
-        return given
-    if headers := getattr(theirs, "headers", None):
-        ours.headers.update(headers)
-    return twin
+            self._add_redirect_hook()
+            self._strip_token()
+            return await self._call_api(request)
+        except SESSION_CLOSED as error:
+            rest = getattr(self._client, "rest_client", None)
+            if rest is not rest_before:
+                raise ConnectionResetError(
+                    "the client's session was replaced while the request was under way"
+                ) from error
+            if getattr(getattr(rest, "pool_manager", None), "closed", False):
+                raise ConnectionResetError("the ApiClient is closed") from error
+            raise
+
+    async def _call_api(self, request: Request) -> aiohttp.ClientResponse:
+        client, timeout = self._client, request.timeout
+        options = {
+            "query_params": list(request.query.items()),
+            "header_params": dict(request.headers),
+            "body": request.body,
+            "auth_settings": list(AUTH),
+        }
+        response: aiohttp.ClientResponse
+        if self._is_official:
+            ready = await client.param_serialize(request.method, request.path, **options)
+            response = (await client.call_api(*ready, _request_timeout=timeout)).response
+        else:
+            response = await client.call_api(
+                request.path, request.method, **options, _preload_content=False, _request_timeout=timeout
+            )
+        return response
+
+    def _add_redirect_hook(self) -> None:
+        """Make the client's session refuse the redirects of the library's requests, unless it is our own session."""
+        session = session_of(self._client)
+        if not _is_our_session(session) and isinstance(traces := getattr(session, "trace_configs", None), list):
+            redirects.add_hook(traces)
+
+    def _strip_token(self) -> None:
+        """Strip the trailing newline from a token that was read from a file. The clients keep it, but headers forbid it."""
+        keys = _setting(self._client, "api_key")
+        if isinstance(keys, dict) and isinstance(token := keys.get("BearerToken"), str) and token != token.rstrip():
+            keys["BearerToken"] = token.rstrip()
+
+    def token_fingerprint(self) -> int:
+        """Return a hash of the client's token, or 0 if it has none or comes from `informer.connect`."""
+        return hash(self._token())
+
+    async def renew_credentials(self, refused: int) -> None:
+        """Give the client a new token from the default kubeconfig, unless it has none or has a `refresh_api_key_hook`."""
+        configuration: Any = getattr(self._client, "configuration", None)
+        if not refused or getattr(configuration, "refresh_api_key_hook", True) is not None:
+            return
+        async with _locks.setdefault(configuration, asyncio.Lock()):
+            if self.token_fingerprint() == refused:
+                try:
+                    token = await without_credentials(lambda: fresh_token(configuration.host, self._token()))
+                except (ConfigError, OSError) as error:
+                    raise NoFreshTokenError(str(error)) from None
+                configuration.api_key["BearerToken"] = (
+                    token.removeprefix("Bearer ") if _adds_prefix(configuration) else token
+                )
+
+    def _token(self) -> str:
+        """Return the client's token as `Bearer ...`, or "" if it has no token or comes from `informer.connect`."""
+        if self._uses_our_session():
+            return ""
+        keys = _setting(self._client, "api_key")
+        key = str(keys.get("BearerToken") or "").rstrip() if isinstance(keys, Mapping) else ""
+        return f"Bearer {key}" if key and _adds_prefix(self._client.configuration) else key
+
+    def _uses_our_session(self) -> bool:
+        return _is_our_session(getattr(getattr(self._client, "rest_client", None), "pool_manager", None))
+
+    async def with_own_connections(self) -> Transport:
+        """Copy the client, unless it only wraps `call_api`, has a custom session or has lost its certificate files."""
+        client = self._client
+        if "rest_client" not in getattr(client, "__dict__", {}):
+            return self
+        twin = copy.copy(client)
+        if self._uses_our_session():
+            twin.rest_client = copy.copy(client.rest_client)
+            twin.rest_client.pool_manager = client.rest_client.pool_manager.with_own_connections()
+        else:
+            try:
+                twin.rest_client = type(client.rest_client)(client.configuration)
+            except OSError:  # The files were deleted or partly replaced after the client had loaded them.
+                return self
+        theirs, ours = session_of(client), session_of(twin)
+        if _traits(theirs) != _traits(ours):
+            await twin.rest_client.close()
+            return self
+        if headers := getattr(theirs, "headers", None):
+            ours.headers.update(headers)
+        return ApiClientTransport(twin)
+
+    async def close(self) -> None:
+        """Close the client's session. The client's own `close` would also end a login that its copies share."""
+        await self._client.rest_client.close()
+
+    def serialize(self, value: object) -> object:
+        """Apply the client's `sanitize_for_serialization`."""
+        with suppress(AttributeError, TypeError):
+            return self._client.sanitize_for_serialization(value)
+        return value
+
+    def for_program(self) -> CallsApi:
+        """Return the client."""
+        return self._client
 
 
-def _traits(session: Any) -> list[object]:
+def _setting(client: object, name: str) -> Any:
+    """Return an attribute of the client's `configuration`, or None if either is missing."""
+    return getattr(getattr(client, "configuration", None), name, None)
+
+
+def _adds_prefix(configuration: object) -> bool:
+    """Return whether the client takes the scheme from `api_key_prefix`, so that `api_key` holds the bare token."""
+    prefixes = getattr(configuration, "api_key_prefix", None)
+    return isinstance(prefixes, Mapping) and bool(prefixes.get("BearerToken"))
+
+
+def session_of(client: object) -> Any:
+    """Return the client's aiohttp session, creating it if necessary, or None if the client does not expose one.
+
+    The official client only creates its session during the first request, which is too late to add a hook. Calling
+    its `_create_pool_manager` respects any override in a subclass. If that method ever disappears,
+    `redirects.require_direct` covers the first request, and the hook covers all later ones.
+    """
+    rest = getattr(client, "rest_client", None)
+    session = getattr(rest, "pool_manager", None)
+    if rest is not None and session is None and (make := getattr(rest, "_create_pool_manager", None)) is not None:
+        session = rest.pool_manager = make()
+    return session
+
+
+def _is_our_session(session: object) -> bool:
+    """Return whether this is a `Session` of `informer.connect`. Unlike `isinstance`, this needs no import of aiohttp."""
+    return hasattr(type(session), "with_own_connections")
+
+
+def _traits(session: object) -> list[object]:
     """Return the properties that distinguish a custom aiohttp session from the one that the client creates by default.
 
     The read buffer size identifies most custom sessions, because both clients set it to 2 MiB. If the buffer size
@@ -165,99 +315,6 @@ def _traits(session: Any) -> list[object]:
         tls,
         *(getattr(session, name, None) for name in _SESSION_SETTINGS),
     ]
-
-
-async def send(
-    api: Any,
-    method: str,
-    path: str,
-    *,
-    query: Mapping[str, str],
-    headers: Mapping[str, str],
-    timeout: Any,  # noqa: ASYNC109 - handed to the client, which then closes the connection as well
-    body: Any = None,
-    sensitive: bool = False,
-) -> Any:
-    """Send a request and return the unread aiohttp response, whatever its status. The caller must release or close it.
-
-    Args:
-        api: The client.
-        method: The HTTP method.
-        path: The URL path, already percent-encoded.
-        query: The query parameters, which the client encodes.
-        headers: Headers to send in addition to the client's own.
-        timeout: An `aiohttp.ClientTimeout`, or the number of seconds for the whole request.
-        body: The value to send as JSON.
-        sensitive: Whether to hide server warnings that might quote the body.
-
-    Raises:
-        RedirectedError: The response is a redirect, which is not followed.
-        ConnectionResetError: The client was closed, or its session was replaced, during the request.
-        MalformedResponseError: aiohttp could not parse the response.
-    """
-    request: dict[str, Any] = {
-        "query_params": list(query.items()),
-        "header_params": dict(headers),
-        "body": body,
-        "auth_settings": list(AUTH),
-    }
-    session = getattr(api, "rest_client", None)
-    # A request can log the server's warnings, and warnings about renewing the credentials.
-    with logs.attributed_to(server_of(api) or logs.current_server()):
-        try:
-            with redirects.refused(api):
-                response = await without_credentials(lambda: _call(api, method, path, request, timeout))
-        except _SESSION_CLOSED as error:
-            rest = getattr(api, "rest_client", None)
-            if rest is not session:
-                raise ConnectionResetError(
-                    "the client's session was replaced while the request was under way"
-                ) from error
-            if getattr(getattr(rest, "pool_manager", None), "closed", False):
-                raise ConnectionResetError("the ApiClient is closed") from error
-            raise
-        redirects.require_direct(response)
-        log_warnings(api, method, path, getattr(response, "headers", None) or {}, sensitive=sensitive)
-    return response
-
-
-async def _call(api: Any, method: str, path: str, request: Mapping[str, Any], timeout: Any) -> Any:  # noqa: ASYNC109
-    _strip_token(api)
-    try:
-        if hasattr(api, "param_serialize"):
-            ready = await api.param_serialize(method, path, **request)
-            return (await api.call_api(*ready, _request_timeout=timeout)).response
-        return await api.call_api(path, method, **request, _preload_content=False, _request_timeout=timeout)
-    except Exception as error:
-        if (replacement := _without_quotation(error)) is None:
-            raise
-    raise replacement  # Outside the `except` block, because Rollbar follows even a suppressed `__context__`.
-
-
-def _without_quotation(error: Exception) -> Exception | None:
-    """Return a replacement for an error that quotes a response that aiohttp could not parse, and otherwise None.
-
-    This applies to every resource, because the quoted bytes can be the rest of an earlier response on the same
-    connection, such as a Secret whose Content-Length was too short.
-    """
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
-
-    cause = error.__cause__
-    if isinstance(error, aiohttp.ClientResponseError) and isinstance(cause, aiohttp.http.HttpProcessingError):
-        # Drop the status too. aiohttp invents a 400, which would make an eviction look invalid.
-        parser_error = cause.__cause__ or cause  # Newer versions of aiohttp wrap it in a copy of the base class.
-        return MalformedResponseError(f"malformed HTTP (not shown): {type(parser_error).__name__}")
-    if isinstance(error, aiohttp.ServerDisconnectedError) and not isinstance(error.message, str):
-        # The message holds the unfinished headers. If the last one has no line end, it includes the body.
-        return aiohttp.ServerDisconnectedError()
-    return None
-
-
-def _strip_token(api: Any) -> None:
-    """Strip the trailing newline from a token that was read from a file. The clients keep it, but headers forbid it."""
-    keys = getattr(getattr(api, "configuration", None), "api_key", None)
-    if isinstance(keys, dict) and isinstance(token := keys.get("BearerToken"), str) and token != token.rstrip():
-        keys["BearerToken"] = token.rstrip()
 
 
 def refusal(error: BaseException) -> tuple[int, Mapping[str, str]] | None:

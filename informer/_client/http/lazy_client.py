@@ -1,52 +1,67 @@
-"""The client of `Manager(lazy_api=True)`, which changes from the small sender to an `ApiClient` on demand."""
+"""The transport of `Manager(lazy_api=True)`, which swaps the small sender for an `ApiClient` on demand."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
+
+from informer._client.http.api_client import ApiClientTransport
+from informer._client.http.base import CallsApi, Request, Transport
+
+if TYPE_CHECKING:
+    import aiohttp
 
 
-class LazyClient:
-    """A `CallsApi` that forwards to a `Sender` until the program asks for an `ApiClient`, and to that client afterwards.
+class LazyTransport(Transport):
+    """Forwards to a `Sender` until the program asks for an `ApiClient`, and to that client's adapter afterwards.
 
-    Only the library holds this object. The program gets the `ApiClient` itself, so any header or wrapper that it sets
-    there applies to the library's later requests.
-
-    Attributes:
-        current: The client that sends requests now.
+    Any header or wrapper that the program sets on the `ApiClient` therefore applies to the library's later requests.
+    `serialize` is not forwarded, so that whether a body is accepted does not depend on the swap.
     """
 
-    def __init__(self, sender: Any, create_api_client: Callable[[], Any]) -> None:
-        self.current = sender
-        self._sender = sender
+    def __init__(self, sender: Transport, create_api_client: Callable[[], CallsApi]) -> None:
+        self._current = self._sender = sender
         self._create_api_client = create_api_client
 
-    @property
-    def configuration(self) -> Any:
-        """The current client's configuration."""
-        return self.current.configuration
-
-    @property
-    def rest_client(self) -> Any:
-        """The holder of the current client's session."""
-        return self.current.rest_client
-
-    async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
-        """Send a request through the current client."""
-        return await self.current.call_api(resource_path, method, *args, **kwargs)
-
-    def hand_out(self) -> Any:
+    def for_program(self) -> CallsApi:
         """Return the `ApiClient`, which the first call creates."""
-        if self.current is self._sender:
-            self.current = self._create_api_client()
-        return self.current
+        if self._current is self._sender:
+            self._current = ApiClientTransport(self._create_api_client())
+        return self._current.for_program()
 
+    @property
+    def current(self) -> Transport:
+        return self._current
 
-def for_program(api: Any) -> Any:
-    """Return the client that a program may be given: the `ApiClient` of a `LazyClient`, and any other client itself."""
-    return api.hand_out() if isinstance(api, LazyClient) else api
+    @property
+    def server(self) -> str:
+        return self._current.server
 
+    @property
+    def namespace(self) -> str:
+        return self._current.namespace
 
-def current_client(api: Any) -> Any:
-    """Return the client that sends the requests of `api` now. This never creates an `ApiClient`."""
-    return api.current if isinstance(api, LazyClient) else api
+    @property
+    def connector(self) -> aiohttp.BaseConnector | None:
+        return self._current.connector
+
+    @property
+    def pool_size(self) -> float:
+        return self._current.pool_size
+
+    async def _send(self, request: Request) -> aiohttp.ClientResponse:
+        return await self._current._send(request)
+
+    def token_fingerprint(self) -> int:
+        return self._current.token_fingerprint()
+
+    async def renew_credentials(self, refused: int) -> None:
+        await self._current.renew_credentials(refused)
+
+    async def with_own_connections(self) -> Transport:
+        original = self._current
+        copied = await original.with_own_connections()
+        return self if copied is original else copied
+
+    async def close(self) -> None:
+        await self._current.close()

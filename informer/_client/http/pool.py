@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from attrs import Factory, define
 
-from informer._client.http.redirects import session_of
+from informer._client.http.base import Transport
 
 _LISTS_AT_ONCE = 100
 """The limit on concurrent lists for each pool. It also paces TLS handshakes, as a watch reuses its list's connection.
@@ -38,13 +38,13 @@ _usage: WeakKeyDictionary[Any, _Usage] = WeakKeyDictionary()
 
 
 @asynccontextmanager
-async def room_for(api: Any, *, watch: bool) -> AsyncIterator[None]:
+async def room_for(api: Transport, *, watch: bool) -> AsyncIterator[None]:
     """Raise the pool's limit for one list or watch. A list may first have to wait for other lists to finish.
 
     Raises:
         ConnectionError: The limit cannot be raised, and the pool has no room for another watch.
     """
-    connector = _connector(api)
+    connector = api.connector
     if not _limits(connector):
         yield
         return
@@ -68,14 +68,14 @@ async def room_for(api: Any, *, watch: bool) -> AsyncIterator[None]:
 
 
 @contextmanager
-def without_queueing(api: Any) -> Iterator[None]:
+def without_queueing(api: Transport) -> Iterator[None]:
     """Let the first request in the block skip the queue of requests that are waiting for a connection.
 
     Raising the limit by one is not enough, because a pool can already exceed its limit: aiohttp reuses idle
     connections without checking it. So the limit is lifted entirely, but only until the task first yields, which
     keeps it in force for other requests.
     """
-    connector = _connector(api)
+    connector = api.connector
     with _raised(connector, 1), ExitStack() as lifted:
         lifted.enter_context(_raised(connector, _PLENTY))
         asyncio.get_running_loop().call_soon(lifted.close)
@@ -105,10 +105,6 @@ def _add(connector: Any, name: str, amount: int) -> bool:
         if getattr(connector, f"_{name}") == before:
             setattr(connector, f"_{name}", before + amount)
     return bool(getattr(connector, name) == before + amount)
-
-
-def _connector(api: Any) -> Any:
-    return getattr(session_of(api), "connector", None)
 
 
 def _limits(connector: Any) -> dict[str, int]:

@@ -36,20 +36,15 @@ class RedirectedError(Exception):
 
 
 @contextmanager
-def refused(api: Any) -> Iterator[None]:
+def refused() -> Iterator[None]:
     """Make a redirect inside the block raise an error before anything is sent to its target.
 
-    This needs the client's session, which a wrapper that only forwards `call_api` does not expose. For such a
-    client, `require_direct` rejects the response after the redirect has been followed.
+    This needs `add_hook` on the client's session, which a wrapper that only forwards `call_api` does not expose. For
+    such a client, `require_direct` rejects the response after the redirect has been followed.
 
     Raises:
         RedirectedError: A request inside the block was redirected.
     """
-    session = session_of(api)
-    traces = None if hasattr(type(session), "with_own_connections") else getattr(session, "trace_configs", None)
-    # Check on every request, because the session may have been replaced, for example to load a new certificate.
-    if isinstance(traces, list) and not any(map(is_our_trace, traces)):
-        traces.append(_trace())
     token = _ours.set(True)
     try:
         yield
@@ -58,8 +53,14 @@ def refused(api: Any) -> Iterator[None]:
             _ours.reset(token)
 
 
+def add_hook(traces: list[object]) -> None:
+    """Add the hook to a session's `trace_configs`, unless it is there already."""
+    if not any(map(is_our_trace, traces)):
+        traces.append(_trace())
+
+
 def is_our_trace(trace: object) -> bool:
-    """Return whether this is the trace hook that `refused` adds to a session."""
+    """Return whether this is the trace hook that `add_hook` adds to a session."""
     return trace is _trace()
 
 
@@ -81,20 +82,6 @@ def require_direct(response: Any) -> None:
     if history := getattr(response, "history", ()):
         response.close()
         raise RedirectedError(history[0].status, _origin(str(response.url), ""))
-
-
-def session_of(api: Any) -> Any:
-    """Return the client's aiohttp session, creating it if necessary, or None if the client does not expose one.
-
-    The official client only creates its session during the first request, which is too late to add a hook. Calling
-    its `_create_pool_manager` respects any override in a subclass. If that method ever disappears, `require_direct`
-    covers the first request, and the hook covers all later ones.
-    """
-    rest = getattr(api, "rest_client", None)
-    session = getattr(rest, "pool_manager", None)
-    if rest is not None and session is None and (make := getattr(rest, "_create_pool_manager", None)) is not None:
-        session = rest.pool_manager = make()
-    return session
 
 
 @cache

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from functools import lru_cache
 from itertools import count
 
@@ -18,16 +18,15 @@ _RESOURCE = re.compile(r"(/api/[^/]+|/apis/[^/]+/[^/]+)(?:/namespaces/[^/]+)?(/[
 _QUOTES_NO_VALUE = re.compile(r"(unknown|duplicate) field |\S+ \S+ is deprecated")
 
 
-def log_warnings(api: object, method: str, path: str, headers: Mapping[str, str], *, sensitive: bool) -> None:
+def log_warnings(client: Hashable, method: str, path: str, headers: Mapping[str, str], *, sensitive: bool) -> None:
     """Log the warnings in a response's headers. Each warning is logged once for each client and resource."""
     if "Warning" not in headers:
         return
-    host = getattr(getattr(api, "configuration", None), "host", "")
     for quoted in _WARNING.findall(", ".join(value for name, value in headers.items() if name.lower() == "warning")):
         text = "".join(filter(str.isprintable, re.sub(r"\\(.)", r"\1", quoted[:_CHARACTERS])))
         if sensitive and not _QUOTES_NO_VALUE.match(text):  # An admission webhook's warning may quote the object.
             text = "(not shown: the resource is sensitive)"
-        if next(_times_seen(id(api), host, _RESOURCE.sub(r"\1\2", path), text)) == 0:
+        if next(_times_seen(client, _RESOURCE.sub(r"\1\2", path), text)) == 0:
             _log.warning("%s %s: the server warns: %s", method, path, text)
 
 

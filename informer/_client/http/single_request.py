@@ -10,7 +10,8 @@ from typing import Any
 
 from attrs import frozen
 
-from informer._client.http import api_client, credentials, disconnects, transport
+from informer._client.http import credentials, disconnects, transport
+from informer._client.http.base import Transport
 from informer._client.http.limited import LimitedBody
 from informer._core.errors import AnswerTooLargeError
 from informer._core.portable_timeout import portable
@@ -45,7 +46,7 @@ class Reply:
 
 
 async def request(
-    api: Any,
+    api: Transport,
     method: str,
     path: str,
     *,
@@ -58,7 +59,7 @@ async def request(
     """Send a request and return the response body. After a 401, retry once if a new token is available.
 
     Args:
-        api: An `ApiClient` of either client package.
+        api: The transport to send the request with.
         method: The HTTP method.
         path: The URL path, already percent-encoded.
         timeout: The number of seconds for the whole response, or None if the caller enforces its own timeout.
@@ -81,7 +82,7 @@ async def request(
 
 
 async def exchange(
-    api: Any,
+    api: Transport,
     method: str,
     path: str,
     *,
@@ -101,12 +102,12 @@ async def exchange(
 
     async def send() -> Reply:
         async with nullcontext() if timeout is None else portable(asyncio.timeout(timeout)):
-            response = await api_client.send(
-                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
+            response = await api.send(
+                method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
             )
             return Reply(response.status, response.headers, await _read(response, f"{method} {path}"))
 
-    token = credentials.fingerprint(api)
+    token = api.token_fingerprint()
     reply = await send()
     if reply.status != 401:
         return reply
@@ -119,9 +120,9 @@ async def exchange(
             return reply
         return await send()  # Always retry, because a renewed certificate does not change the token's fingerprint.
     with suppress(credentials.NoFreshTokenError):
-        await credentials.refresh(api, token)
+        await api.renew_credentials(token)
     # Retry only once, because some plugins return a different token every time, even if the server rejects them all.
-    return reply if credentials.fingerprint(api) == token else await send()
+    return reply if api.token_fingerprint() == token else await send()
 
 
 async def _read(response: Any, what: str) -> bytes | None:

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any
 
 from informer._client.http import api_client, disconnects, pool
+from informer._client.http.base import MalformedResponseError, Transport
 from informer._client.http.limited import LimitedBody
 from informer._client.http.redirects import RedirectedError
 from informer._codec import raw_json
@@ -51,7 +52,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
         raise ApiError(message, reason="Timeout") from error
     except TimeoutError as error:
         raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
-    except api_client.MalformedResponseError as error:
+    except MalformedResponseError as error:
         raise ApiError(f"{what}: {error}", reason="ConnectionError") from None
     except aiohttp.ClientResponseError as error:
         # Do not chain the cause. It shows the response headers, in which a proxy may echo the client's credentials.
@@ -75,7 +76,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
 
 @asynccontextmanager
 async def get(
-    api: Any,
+    api: Transport,
     path: str,
     query: Mapping[str, str],
     *,
@@ -103,7 +104,7 @@ async def get(
         with errors_as_api_error(what, first_byte):
             async with portable(asyncio.timeout(first_byte)):
                 await stack.enter_async_context(pool.room_for(api, watch="watch" in query))
-                response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
+                response = await api.send("GET", path, query=query, headers=headers, timeout=limits)
         stack.callback(_finish, response)
         stack.enter_context(disconnects.reported(response))
         _keep_alive(response)

@@ -30,9 +30,8 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Protocol
 
-from informer._client.http import api_client
-from informer._client.http.lazy_client import current_client
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.api_client import find_api_client
+from informer._client.http.base import CallsApi
 from informer._core import logs
 from informer._core.arguments import require_string
 from informer._core.errors import ApiError, InformerError
@@ -156,7 +155,7 @@ class LeaderElector:
         if lease_duration != int(lease_duration):
             raise ValueError(f"lease_duration must be a whole number of seconds, not {lease_duration}")
         self.identity = identity or f"{socket.gethostname()}_{secrets.token_hex(4)}"
-        self._api = api_client.find_api_client(api)
+        self._api = find_api_client(api)
         self._name = name
         self._namespace = namespace or own_namespace()
         self._lease_duration = int(lease_duration)
@@ -166,7 +165,7 @@ class LeaderElector:
         self._on_reconnect: Callable[[], object] = lambda: None
         self._gives_way: Callable[[], bool] = lambda: False
         if not namespace and not _pod_namespace():
-            _require_unambiguous_namespace(self._api, name)
+            _require_unambiguous_namespace(self._api.namespace, name)
 
     def __repr__(self) -> str:
         return f"LeaderElector({self._namespace}/{self._name}, identity={self.identity!r})"
@@ -186,7 +185,7 @@ class LeaderElector:
         """
         lease = self._lease()
         try:
-            with logs.working_for(api_client.server_of(self._api)):
+            with logs.working_for(self._api.server):
                 renewed_at = await self._acquire(lease)
             async with self._hold(lease, renewed_at) as leadership:
                 yield leadership
@@ -295,7 +294,7 @@ class LeaderElector:
         # Attempts overlap, so each may take the whole deadline. After a stall, the oldest request is the first to get a
         # response.
         lease.request_timeout = self._renew_deadline
-        with logs.working_for(api_client.server_of(self._api)):
+        with logs.working_for(self._api.server):
             while sent_at is not None:
                 await asyncio.sleep(sent_at + self._retry_period - lease.clock())
                 sent_at = await self._renew(lease, leadership)
@@ -502,13 +501,12 @@ def _pod_namespace() -> str:
         return ""
 
 
-def _require_unambiguous_namespace(api: CallsApi, name: str) -> None:
+def _require_unambiguous_namespace(namespace: str, name: str) -> None:
     """Raise if the kubeconfig names a namespace other than `default`, where a deployed replica may have its own Lease.
 
     The Lease cannot follow the kubeconfig, because replicas of earlier releases would keep competing in `default`.
     """
-    namespace = getattr(current_client(api), "namespace", None)  # Only the library's own clients know it.
-    if isinstance(namespace, str) and namespace not in {"", "default"}:
+    if namespace not in {"", "default"}:
         raise ValueError(
             f"the namespace of the Lease {name} is ambiguous: it would be 'default', but the kubeconfig names"
             f" {namespace!r}, where a deployed replica would be a second leader. Choose one with"

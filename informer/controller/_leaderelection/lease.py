@@ -10,10 +10,9 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
-from informer._client.http import api_client, pool
-from informer._client.http.lazy_client import current_client
+from informer._client.http import pool
+from informer._client.http.base import Transport
 from informer._client.http.single_request import request
-from informer._client.lister_watcher import CallsApi
 from informer._core import logs
 from informer._core.errors import ApiError, is_gone
 from informer._core.portable_timeout import portable
@@ -38,7 +37,7 @@ class Lease:
 
     def __init__(
         self,
-        api: CallsApi,
+        api: Transport,
         namespace: str,
         name: str,
         identity: str,
@@ -47,9 +46,9 @@ class Lease:
         on_reconnect: Callable[[], object],
     ) -> None:
         self._api = api
-        self._idle_api: Any = None
+        self._idle_api: Transport | None = None
         """An idle client to reuse. Concurrent requests use separate clients, so that a failure only closes its own."""
-        self._idle_original: Any = None
+        self._idle_original: Transport | None = None
         """The client of which `_idle_api` is a copy."""
         self._namespace, self._name = namespace, name
         self._identity, self._duration = identity, duration
@@ -143,7 +142,7 @@ class Lease:
                         await asyncio.sleep(error.retry_after or _RELEASE_AGAIN_SECONDS)
         except (ApiError, TimeoutError) as error:
             text = "the lease %s was not released, and runs out in %d s: %s"
-            with logs.working_for(api_client.server_of(self._api)):
+            with logs.working_for(self._api.server):
                 _log.warning(text, self, self._duration, str(error) or reason)
         finally:
             await self._disconnect(self._idle_api)
@@ -190,12 +189,12 @@ class Lease:
 
     async def _request(self, method: str, name: str | None, body: Any = None) -> Mapping[str, Any]:
         api, self._idle_api = self._idle_api, None
-        original = current_client(self._api)
+        original = self._api.current
         # If the program has meanwhile asked for a lazy `ApiClient`, that client's headers apply to the Lease too.
         if original is not self._idle_original:
             await self._disconnect(api)
             api = None
-        api = api or await api_client.with_own_connections(self._api)
+        api = api or await self._api.with_own_connections()
         path, answered = _LEASES.path(self._namespace, name), False
         try:
             # If the client could not be copied, its pool is shared with other requests.
@@ -218,9 +217,9 @@ class Lease:
                 await self._disconnect(api)
         return _decode(f"{method} lease {self}", text)
 
-    async def _disconnect(self, api: Any) -> None:
+    async def _disconnect(self, api: Transport | None) -> None:
         if api is not None and api is not self._api:
-            await api.rest_client.close()
+            await api.close()
 
 
 def _now() -> str:

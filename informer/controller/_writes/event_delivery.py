@@ -19,8 +19,8 @@ from typing import Any
 import msgspec
 from attrs import define
 
+from informer._client.http.base import Transport
 from informer._client.http.single_request import request
-from informer._client.lister_watcher import CallsApi
 from informer._core.errors import ApiError, is_gone
 from informer._core.resource import Resource
 from informer._core.tasks import TaskGroup
@@ -72,7 +72,7 @@ class Delivery:
     """Writes Events while `run` is running."""
 
     def __init__(
-        self, api: CallsApi, kind_of: Callable[[Resource], Awaitable[str]], now: Callable[[], datetime]
+        self, api: Transport, kind_of: Callable[[Resource], Awaitable[str]], now: Callable[[], datetime]
     ) -> None:
         self._api = api
         self._kind_of = kind_of

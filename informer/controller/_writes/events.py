@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from attrs import define, evolve
 
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._core import fix_commands
 from informer._core.masking import MASK
 from informer._core.objects import KubeObject
@@ -79,7 +79,7 @@ class EventRecorder:
 
     def __init__(
         self,
-        api: CallsApi,
+        api: Transport,
         component: str,
         kind_of: Callable[[Resource], Awaitable[str]],
         *,

@@ -14,11 +14,11 @@ from aiohttp import web
 
 from informer import ApiError, ConfigError
 from informer._client.connection.borrowed import Borrowed
-from informer._client.http.single_request import request
 from tests.client.connection.test_login import authority, path, plugin, server, status  # noqa: F401 - fixtures
 from tests.clients import official_client, open_client
 from tests.kubeconfigs import NOWHERE, write
 from tests.security.tls import Authority, proxy_to, tls_front
+from tests.sending import request
 
 # ruff: noqa: F811 - the fixtures above
 

@@ -18,12 +18,12 @@ import pytest
 from kubernetes_asyncio.client import Configuration
 
 from informer import ApiError, ApiListerWatcher, ConfigError, ListOptions, connect_from_data
-from informer._client.http.single_request import request
 from informer.resources import PODS
 from informer.testing import FakeApiServer
 from tests.kubeconfigs import NOWHERE, Plugin, data, isolate, write
 from tests.oidc import Provider, serving
 from tests.security.tls import Authority, tls_front
+from tests.sending import request
 
 
 def content(cluster: dict[str, Any] | None = None, **user: object) -> str:

@@ -17,12 +17,12 @@ from typing import Any
 import pytest
 
 from informer import connect, connect_from_data
-from informer._client.http.single_request import request
 from informer._codec import kube_yaml
 from informer._core import logs
 from tests.kubeconfigs import failure, isolate, write
 from tests.oidc import EXPIRED, Provider, jwt, serving
 from tests.security.tls import Authority, proxy_to
+from tests.sending import request
 
 
 @pytest.fixture(scope="module")

@@ -14,14 +14,13 @@ import pytest
 from informer import ApiListerWatcher, ConfigError, ListOptions, WatchOptions, connect
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
-from informer._client.http.api_client import send, with_own_connections
-from informer._client.http.single_request import request
 from informer.testing import FakeApiServer
 from tests.client.connection.test_login import authority, path, server, status  # noqa: F401 - fixtures
 from tests.clients import SENDERS, official_client
 from tests.kubeconfigs import NOWHERE, write
 from tests.processes import CHILD_SECONDS
 from tests.security.tls import tls_front
+from tests.sending import request, send
 from tests.support import PODS
 
 # ruff: noqa: F811 - the fixtures above
@@ -61,8 +60,8 @@ async def test_changed_token_file_is_reloaded(server, path):
     file.write_text("1\n")
     path.with_name(".netrc").write_text("default login a password b")
     async with open_sender(write(path, server.url, me={"tokenFile": "token", "as": "viewer"})) as api:
-        second = await with_own_connections(api)
-        assert second.rest_client.pool_manager is not api.rest_client.pool_manager
+        second = await api.with_own_connections()
+        assert second.connector is not api.connector
         await status(api)
         file.write_text("2")
         await asyncio.sleep(61)
@@ -70,7 +69,7 @@ async def test_changed_token_file_is_reloaded(server, path):
         file.write_text("3")
         server.refused = {"2"}
         assert await status(api) == 200
-        await second.rest_client.close()
+        await second.close()
     assert server.tokens == ["1", "2", "2", "3"]
     assert [headers["Impersonate-User"] for headers in server.headers] == ["viewer"] * 4
 

@@ -21,10 +21,11 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer._client.http.api_client import find_api_client, refusal, send, with_own_connections
+from informer._client.http.api_client import find_api_client, refusal
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_blocking_client, open_client
 from tests.security.tls import Authority
+from tests.sending import send
 from tests.support import WIDGETS
 
 TRICKY = "env in (a,b),app!=x y,k=%2B+/&=ü"
@@ -279,7 +280,8 @@ async def test_original_client_is_returned_if_its_ca_file_cannot_be_reloaded(
     """
     file = Authority.create(tmp_path / "authority").root.cert
     async with open_client(client, server.url, ssl_ca_cert=str(file)) as api:
+        adapter = find_api_client(api)
         file.write_bytes(b"")
-        assert await with_own_connections(api) is api
+        assert await adapter.with_own_connections() is adapter
         file.unlink()
-        assert await with_own_connections(api) is api
+        assert await adapter.with_own_connections() is adapter

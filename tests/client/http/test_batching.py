@@ -8,9 +8,10 @@ from collections.abc import Sequence
 import pytest
 
 from informer import ApiListerWatcher, ListOptions, WatchOptions
-from informer._client.http import batching, transport
+from informer._client.http import batching
 from informer._client.http.body import Body
 from informer.testing import FakeApiServer, faults, match
+from tests import sending
 from tests.support import WIDGETS
 
 
@@ -82,7 +83,7 @@ async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))
         clock = asyncio.get_running_loop().time
-        async with transport.get(api, WIDGETS.path(), {}, what="list", first_byte=30, headers={}) as response:
+        async with sending.get(api, WIDGETS.path(), {}, what="list", first_byte=30, headers={}) as response:
             body, woken = Body(response, "list", seconds=30, since=(began := clock()), expected=1_500_000), set()
             while await body.read():
                 woken.add(clock() - began)

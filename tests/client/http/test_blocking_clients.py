@@ -123,4 +123,4 @@ def test_async_wrapper_or_mock_is_not_mistaken_for_a_blocking_client(client):
     """When a user passes an async wrapper or an AsyncMock as the ApiClient, this library's asyncio API should accept
     it, instead of mistaking it for the official blocking client.
     """
-    assert find_api_client(client) is client
+    assert find_api_client(client).for_program() is client

@@ -22,6 +22,7 @@ from informer._client.http.body import Body, Lines
 from informer._core.errors import ApiError, ItemTooLargeError
 from informer.testing import FakeApiServer, faults, match
 from informer.testing._virtual import run
+from tests import sending
 from tests.security.tls import Authority
 from tests.support import WIDGETS
 
@@ -213,7 +214,7 @@ async def test_timeout_counts_only_time_spent_waiting() -> None:
     async with (
         server,
         server.api_client() as api,
-        transport.get(api, WIDGETS.path(), {}, what=WHAT, first_byte=30, headers={}) as response,
+        sending.get(api, WIDGETS.path(), {}, what=WHAT, first_byte=30, headers={}) as response,
     ):
         body = Body(response, WHAT, seconds=10, since=asyncio.get_running_loop().time())
         assert await body.read() == b"a"

@@ -16,13 +16,13 @@ import pytest
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
-from informer._client.http import transport
-from informer._client.http.single_request import request
 from informer.resources import SECRETS
 from informer.testing import FakeApiServer
+from tests import sending
 from tests.clients import CLIENTS, open_client
 from tests.kubeconfigs import failure, isolate, write
 from tests.oidc import Provider
+from tests.sending import request
 from tests.support import WIDGETS
 
 
@@ -186,7 +186,7 @@ async def test_closed_watch_leaves_no_unretrieved_exception() -> None:
     retrieved" error to log.
     """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
-        watching = transport.get(api, WIDGETS.path(), {"watch": "true"}, what="watch", first_byte=30, headers={})
+        watching = sending.get(api, WIDGETS.path(), {"watch": "true"}, what="watch", first_byte=30, headers={})
         async with watching as response:
             protocol = response.connection.protocol
         protocol.connection_lost(OSError("application data after close notify"))

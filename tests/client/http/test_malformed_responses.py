@@ -11,11 +11,11 @@ import sentry_sdk
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions
-from informer._client.http.single_request import request
 from informer.resources import CONFIG_MAPS
 from tests.client.http.test_disconnects import READERS
 from tests.clients import CLIENTS, open_client
 from tests.security.trackers.sentry import tracking
+from tests.sending import request
 
 pytestmark = pytest.mark.usefixtures("_any_parser")
 VALUE = "hunter2"

@@ -12,12 +12,12 @@ import pytest
 
 from informer import ApiError, InformerFactory, Resource, connect
 from informer._client.http import transport
-from informer._client.http.redirects import session_of
-from informer._client.http.single_request import request
+from informer._client.http.api_client import session_of
 from informer.controller import LeaderElector
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
 from tests.kubeconfigs import isolate, write
+from tests.sending import request
 from tests.support import WIDGETS
 
 LEASES = Resource.parse("leases.v1.coordination.k8s.io")

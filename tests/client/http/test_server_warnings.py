@@ -6,8 +6,8 @@ from multidict import CIMultiDict
 
 from informer import ApiListerWatcher, ListOptions, Resource
 from informer._client.http.server_warnings import REMEMBERED, log_warnings
-from informer._client.http.single_request import request
 from informer.testing import FakeApiServer, faults, match
+from tests.sending import request
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
 

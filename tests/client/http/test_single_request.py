@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from informer import ApiError, Resource
-from informer._client.http import credentials
-from informer._client.http.single_request import request
+from informer._client.http.api_client import ApiClientTransport
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import open_configured
+from tests.sending import request
 
 CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 PATH = "/api/v1/namespaces/shop/configmaps/c"
@@ -48,12 +48,12 @@ async def test_401_is_retried_only_once(monkeypatch: pytest.MonkeyPatch) -> None
     """
     made: list[str] = []
 
-    async def refresh(api: Any, _refused: int) -> None:
+    async def refresh(_transport: Any, _refused: int) -> None:
         made.append(f"Bearer t{len(made)}")
         assert len(made) < 5, "it goes on for ever"
         api.configuration.api_key["BearerToken"] = made[-1]
 
-    monkeypatch.setattr(credentials, "refresh", refresh)
+    monkeypatch.setattr(ApiClientTransport, "renew_credentials", refresh)
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client(token="expired") as api:
         server.tokens = {"another"}
         with pytest.raises(ApiError, match="401"):

@@ -14,6 +14,7 @@ import pytest
 from informer._client.http import transport
 from informer._core.errors import ApiError
 from informer.testing import End, FakeApiServer, faults, match
+from tests import sending
 from tests.client.http.test_body import each, lines_of
 from tests.support import WIDGETS
 
@@ -246,7 +247,7 @@ async def server() -> AsyncIterator[FakeApiServer]:
 
 
 async def fetch(api: Any, *, first_byte: float = 30.0) -> bytes:
-    async with transport.get(
+    async with sending.get(
         api, PATH, {"limit": "5"}, what=WHAT, first_byte=first_byte, headers={"X-Test": "1"}
     ) as response:
         return bytes(await response.read())
@@ -345,7 +346,7 @@ async def test_tcp_keepalive_is_enabled(server: FakeApiServer) -> None:
     """When the client opens a watch, it should enable TCP keepalive on the socket with an idle time of 30 s."""
     async with (
         server.api_client() as api,
-        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+        sending.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
     ):
         sock = response.connection.transport.get_extra_info("socket")
         assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
@@ -361,7 +362,7 @@ async def test_keepalive_idle_time_is_set_on_macos(server: FakeApiServer, monkey
     monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)
     async with (
         server.api_client() as api,
-        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+        sending.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
     ):
         assert response.connection.transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, option) == 30
 
@@ -373,7 +374,7 @@ async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None
     server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))
     async with (
         server.api_client() as api,
-        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+        sending.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
     ):
         got = []
         begin = asyncio.get_running_loop().time()
@@ -392,7 +393,7 @@ async def test_deadline_is_cancelled_when_the_stream_ends(server: FakeApiServer)
     """
     server.faults.add(match("watch"), faults.Script(b"one\n", faults.Wait(100)))
     async with server.api_client() as api:
-        async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
+        async with sending.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
             with transport.deadline(response, 330, "watch widgets"):
                 assert [line async for line in each(lines_of(response))] == [b"one"]
         await asyncio.sleep(1000)
@@ -404,6 +405,6 @@ async def test_unread_response_is_discarded(server: FakeApiServer) -> None:
     of staying in memory with the pooled connection.
     """
     async with server.api_client() as api:
-        async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
+        async with sending.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
             await response.content.wait_eof()
         assert response.content.at_eof()

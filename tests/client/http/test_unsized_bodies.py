@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager, closing
 import pytest
 
 from informer import ApiListerWatcher, ListOptions, connect
-from informer._client.http.single_request import request
 from tests.kubeconfigs import isolate, write
 from tests.oidc import Provider, jwt
 from tests.security.tls import Authority
+from tests.sending import request
 from tests.support import WIDGETS
 
 pytestmark = pytest.mark.usefixtures("_any_parser")

@@ -14,12 +14,12 @@ from itertools import count
 from typing import Any
 
 from informer import ApiError, Metadata, Resource
-from informer._client.http.single_request import request
 from informer.controller import Condition, Context
 from tests.controller.managing import managing
 from tests.controller.writes.judge import MERGE
 from tests.controller.writes.test_instances import replaced
 from tests.models.reading import REQUIRED, make
+from tests.sending import request
 
 FIELDS = ("size", "weight", "limit", "ports")
 INITIAL = {"size": 1, "weight": 1, "ports": [1]}

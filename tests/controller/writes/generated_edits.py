@@ -18,10 +18,10 @@ import pytest
 
 from informer import ApiError, Duration, Metadata, Resource
 from informer._client.http import single_request
-from informer._client.http.single_request import request
 from informer.testing import faults, match
 from tests.controller.managing import managing
 from tests.models.reading import LIBRARIES, REQUIRED, make
+from tests.sending import request
 
 each_form = pytest.mark.parametrize("form", ["dict", *LIBRARIES])
 

@@ -17,9 +17,9 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions, Resource
-from informer._client.http.single_request import request
 from informer.controller import Condition, Manager
 from tests.controller.operating import CONFIG_MAPS, reference
+from tests.sending import request
 
 NAME = "judged"
 CACHES = [{}, {}, {}, None, {"label_selector": "state=idle"}, {"managed_fields": False}, {"metadata_only": True}]

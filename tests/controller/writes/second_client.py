@@ -19,12 +19,12 @@ from unittest import mock
 
 from informer import ApiError, KubeObject, Resource
 from informer._client.http import single_request
-from informer._client.http.single_request import request
 from informer._core.reads import current_reads
 from informer.controller import Condition, Context, RetryError
 from informer.resources import CONFIG_MAPS
 from tests.controller.managing import managing
 from tests.controller.writes.judge import MERGE
+from tests.sending import request
 
 LISTS = (("spec", "items"), ("status", "items"), ("status", "conditions"), ("metadata", "finalizers"))
 MAPS = (("spec", "keys"), ("status", "keys"), ("metadata", "labels"))

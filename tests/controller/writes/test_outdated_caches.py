@@ -11,6 +11,7 @@ import pytest
 import eviction
 from informer import ApiError
 from informer._client.announcements import Announcement, announce
+from informer._client.http.api_client import find_api_client
 from informer.testing import FakeApiServer, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, config_map, owning, website
 from tests.controller.writes.stepping import BROKEN, stepping
@@ -43,7 +44,8 @@ async def test_patch_after_a_cordon_is_sent(server, how):
             elif how == "another thread":
                 node = server.patch(NODES, "n", {"spec": {"unschedulable": True}})["metadata"]
                 thread = Thread(
-                    target=announce, args=(api, Announcement(NODES, "n", node["uid"], node["resourceVersion"]))
+                    target=announce,
+                    args=(find_api_client(api), Announcement(NODES, "n", node["uid"], node["resourceVersion"])),
                 )
                 thread.start()
                 thread.join()

@@ -19,6 +19,7 @@ from typing import Any, ClassVar, Protocol, TypeAlias
 import attrs
 import msgspec
 
+from informer._client.http.base import Transport
 from informer._core.problems import Path, path_text
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration
@@ -77,7 +78,7 @@ class JsonEncoder:
         classes: The classes of all instances that were encoded so far.
     """
 
-    api: Any
+    api: Transport
     whole_object: bool
     is_in_model: Callable[[type], bool]
     is_read_back: Callable[[type], bool]
@@ -192,10 +193,8 @@ class JsonEncoder:
             return self._struct(value, path)
         with suppress(TypeError):
             return msgspec.to_builtins(value)
-        with suppress(AttributeError, TypeError):
-            simpler = self.api.sanitize_for_serialization(value)
-            if simpler is not value:
-                return simpler
+        if (simpler := self.api.serialize(value)) is not value:
+            return simpler
         return self._reject(path, f"a {cls.__name__}, which has no JSON form")
 
     def _uses_model_rules(self, cls: type) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from informer._client.discovery import Discovery
-from informer._client.lister_watcher import CallsApi
+from informer._client.http.base import Transport
 from informer._codec.json_equality import canonical_json
 from informer._core.errors import not_served
 from informer._core.objects import KubeObject
@@ -13,7 +13,7 @@ from informer._core.resource import Resource, built_in_kind
 class KindLookup:
     """Maps resources to kinds and back, like client-go's RESTMapper. Successful lookups are cached."""
 
-    def __init__(self, api: CallsApi) -> None:
+    def __init__(self, api: Transport) -> None:
         self._discover = Discovery(api).kinds
         self._kinds: dict[Resource, str] = {}
         self._resources: dict[tuple[str, str], Resource] = {}
