@@ -78,7 +78,7 @@ def require_kept(
         may_add: The apply may change a list as long as it keeps all items.
     """
     lookup = managed_fields.StepLookup()
-    states = (stored.to_dict(), result.to_dict())
+    states: tuple[Any, Any] = (stored.to_dict(), result.to_dict())
     is_lost = _loses_a_part if may_add else _is_replaced
     for path, manager in managers.items():
         before, after = (reduce(lookup.child, path, state) for state in states)
