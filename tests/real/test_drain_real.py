@@ -253,7 +253,7 @@ async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None
     name = await old.namespace()
     await old.own(NODES, {"metadata": {"name": name}})
     meta = {"name": "web", "namespace": name, "labels": {"app": "web"}}
-    spec = {"nodeName": name, "terminationGracePeriodSeconds": 0, "containers": [{"name": "c", "image": "none"}]}
+    spec = {"nodeName": name, "containers": [{"name": "c", "image": "none"}]}
     await old.create(PODS, {"metadata": meta, "spec": spec})
     await old.create(
         BETA_BUDGETS, {"metadata": meta, "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}}
@@ -261,6 +261,12 @@ async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None
 
     async def set_status(resource: Resource, **status: object) -> None:
         await old.patch(resource, "web", {"status": status}, namespace=name, subresource="status")
+
+    async def on_progress(progress: NodeProgress) -> None:
+        if progress.evicted:  # as the kubelet would
+            await old.kubectl("delete", "pod", "web", "-n", name, "--force", "--grace-period=0", "--ignore-not-found")
+        else:
+            await set_status(BETA_BUDGETS, disruptionsAllowed=1)
 
     await set_status(PODS, phase="Running", conditions=[{"type": "Ready", "status": "True"}])
     await set_status(BETA_BUDGETS, observedGeneration=1, disruptionsAllowed=0)
@@ -270,7 +276,7 @@ async def test_drain_watches_v1beta1_pdbs_on_an_old_server(old: Cluster) -> None
         force=True,
         timeout=GIVE_UP_SECONDS,
         throttle=EvictionThrottle(3600),
-        on_progress=lambda _: set_status(BETA_BUDGETS, disruptionsAllowed=1),
+        on_progress=on_progress,
     )
     assert result.nodes[name].evicted == (f"{name}/web",)
 
