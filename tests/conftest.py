@@ -12,14 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 import logging
 import os
 import random
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
 
-import attrs
 import hypothesis
 import pytest
 from hypothesis.internal.conjecture import providers
@@ -66,16 +64,6 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[]
     if item.get_closest_marker("eager_too") and "eager" in HOSTS:
         return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)} | coarse
     return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop} | coarse
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark released tests here, since their files are never edited."""
-    if item.path.parent.name != "released":
-        return
-    if item.path.stem in {"test_command_line", "test_reports"}:  # a process for each case
-        item.add_marker("long")
-    if item.name.endswith("[of_attrs]") and "type" not in inspect.signature(attrs.field).parameters:
-        item.add_marker(pytest.mark.skip("the test needs `attrs.field(type=)` of attrs 23.1"))
 
 
 @pytest.hookimpl(wrapper=True)

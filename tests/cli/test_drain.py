@@ -426,6 +426,32 @@ async def test_json_output_covers_the_selected_nodes(server: Simulation, cli: Cl
         ("n0", True, "", {}),
         ("n2", False, "time is up", {"default/web-0": "terminating"}),
     ]
+    assert [(one["failed"], one["timedOut"]) for one in document["nodes"]] == [(False, False), (True, True)]
+
+
+async def test_json_output_of_a_drained_node_has_stable_keys(server: Simulation, cli: Cli) -> None:
+    """When a node is drained, `-o json` should print the keys that scripts read, and exit with 0."""
+    server.pod("n0")
+    server.pod("n0", "agent", owner="DaemonSet")
+    outcome = await cli("drain", "n0", "--ignore-daemonsets", "-o", "json")
+    document: Any = outcome.json
+    assert (outcome.code, document["drained"]) == (0, True)
+    assert document["nodes"] == [
+        {
+            "name": "n0",
+            "drained": True,
+            "failed": False,
+            "timedOut": False,
+            "dryRun": False,
+            "problem": "",
+            "blocked": {},
+            "evicted": ["default/web-0"],
+            "left": [],
+            "unconfirmed": [],
+            "skipped": [],
+            "volumes": [],
+        }
+    ]
 
 
 async def test_selector_that_matches_no_node_exits_with_0(server: Simulation, cli: Cli) -> None:

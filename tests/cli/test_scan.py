@@ -66,7 +66,7 @@ async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServ
     server.create(NODEPOOLS, pool("good"))
     server.create(NODEPOOLS, pool("bad", "1", finalizers=["a/b", "c/d"]))
     found = await cli("scan", "nodepools", "-n", "clusters", *CHECK, "-o", output)
-    assert found.err == ""
+    assert (found.code, found.err) == (1, "")
     report = json.loads(found.out) if output == "json" else yaml.safe_load(found.out)
     (bad,) = report.pop("bad")
     assert report == {
@@ -80,7 +80,8 @@ async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServ
     }
     assert (bad["namespace"], bad["name"], bad["terminating"], bad["note"]) == ("clusters", "bad", False, "")
     assert bad["finalizers"] == ["a/b", "c/d"]
-    assert bad["uid"] == server.get(NODEPOOLS, "bad", namespace="clusters")["metadata"]["uid"]
+    stored = server.get(NODEPOOLS, "bad", namespace="clusters")["metadata"]
+    assert (bad["uid"], bad["resourceVersion"]) == (stored["uid"], stored["resourceVersion"])
     assert bad["problems"] == [
         {
             "field": "spec.nodeDrainTimeout",
@@ -90,12 +91,23 @@ async def test_json_and_yaml_output_contain_the_whole_report(server: FakeApiServ
             "expected": "a duration such as 10m",
         }
     ]
-    assert shlex.split(bad["commands"][0])[:4] == [
-        "kubectl",
-        "patch",
-        "nodepools.v1beta1.hypershift.openshift.io",
-        "bad",
-    ]
+    (command,) = bad["commands"]
+    assert command.startswith("kubectl patch nodepools.v1beta1.hypershift.openshift.io bad -n clusters ")
+    assert "${VALUE:?" in command
+
+
+@pytest.mark.parametrize(
+    ("flags", "namespace"), [(["--namespace", "clusters"], "clusters"), (["--all-namespaces"], None)]
+)
+async def test_long_flags_work_like_the_short_ones(
+    server: FakeApiServer, cli: Cli, flags: list[str], namespace: str | None
+) -> None:
+    """When `scan` gets the long forms of `-n`, `-A`, `-l` and `-o`, it should honour them and report its namespace."""
+    server.create(NODEPOOLS, pool("a", "1"))
+    server.create(NODEPOOLS, pool("b", labels={"team": "x"}))
+    found = await cli("scan", "nodepools", *flags, "--selector", "team", *CHECK, "--output", "json", "-v")
+    report = json.loads(found.out)
+    assert (found.code, report["namespace"], report["checked"], report["bad"]) == (0, namespace, 1, [])
 
 
 @pytest.mark.parametrize(
@@ -461,6 +473,21 @@ async def test_print_rules_outputs_a_crd_patch_and_a_policy(server: FakeApiServe
     )
     assert policy["spec"]["matchConstraints"]["resourceRules"][0]["resources"] == ["nodepools"]
     assert binding["spec"] == {"policyName": policy["metadata"]["name"], "validationActions": ["Deny"]}
+
+
+async def test_print_rules_as_json_has_stable_keys(server: FakeApiServer, cli: Cli) -> None:
+    """When `--print-rules` is combined with `-o json`, it should print the CRD, its patch, the policy and the binding."""
+    server.create(CRDS, CRD)
+    found = await cli("scan", "nodepools", *CHECK, "--print-rules", "-o", "json")
+    rules = json.loads(found.out)
+    assert found.code == 0
+    assert [rules[name]["kind"] for name in ("crd", "policy", "binding")] == [
+        "CustomResourceDefinition",
+        "ValidatingAdmissionPolicy",
+        "ValidatingAdmissionPolicyBinding",
+    ]
+    assert rules["patch"][-1]["path"].endswith("/spec/properties/nodeDrainTimeout/x-kubernetes-validations")
+    assert isinstance(rules["notes"], list)
 
 
 async def test_print_rules_explains_why_no_rule_is_possible(server: FakeApiServer, cli: Cli) -> None:

@@ -225,6 +225,22 @@ async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApi
     assert (after.code, after.json["bad"]) == (0, [])
 
 
+async def test_json_report_has_stable_keys(server: FakeApiServer, cli: Cli) -> None:
+    """When an error fits one object, `-o json` should print the keys that scripts read, and exit with 1."""
+    server.create(CRDS, nodepools_crd(nodeDrainTimeout=TEXT))
+    server.create(NODEPOOLS, pool("good"))
+    server.create(NODEPOOLS, pool("bad", "1w"))
+    found = await cli("scan", "--error", LIST + WEEK, "-o", "json")
+    report, resource = json.loads(found.out), "nodepools.v1beta1.hypershift.openshift.io"
+    summary = {"resource": resource, "kind": "NodePool", "checked": 2, "possible": [], "skippedLines": 0}
+    assert found.code == 1
+    assert report.items() >= summary.items()
+    assert (bool(report["notListed"]), report["moreErrors"], len(report["errors"])) == (False, False, 1)
+    (bad,) = report["bad"]
+    assert bad.items() >= {"resource": resource, "namespace": "clusters", "name": "bad"}.items()
+    assert bad["commands"][0].startswith(f"kubectl patch {resource} bad -n clusters ")
+
+
 async def test_valid_objects_are_not_blamed_for_a_decode_error(server: FakeApiServer, cli: Cli) -> None:
     """When a user asks the CLI which object caused a controller's decode error, but every object in the cluster is
     valid, the CLI should report none as invalid.

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 import attrs
 import pytest
-from kubernetes_asyncio.client import V1ConfigMap
+from kubernetes_asyncio.client import V1ConfigMap, V1ObjectMeta
 from prometheus_client import CollectorRegistry
 
 from informer import (
@@ -31,6 +31,7 @@ from informer import (
 )
 from informer.controller import Context, Manager
 from informer.testing import FakeApiServer
+from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, EVENTS, SECRETS, WEBSITES, config_map, website
 from tests.models.reading import REQUIRED, make
 
@@ -193,6 +194,20 @@ async def test_each_reconcile_gets_its_own_instance(server: FakeApiServer) -> No
     whole = seen[0][1]
     assert whole["spec"]["extra"] == 1
     assert whole == copy.copy(whole) == pickle.loads(pickle.dumps(whole)) == KubeObject.parse(whole.raw)
+
+
+async def test_reconcile_gets_an_instance_of_a_class_of_the_client(server: FakeApiServer) -> None:
+    """When a controller's model is `V1ConfigMap`, a reconcile should get an instance, and be able to apply another."""
+    server.create(CONFIG_MAPS, config_map(labels={"copy": "yes"}))
+
+    async def reconcile(original: V1ConfigMap, context: Context) -> None:
+        metadata = V1ObjectMeta(name=f"{original.metadata.name}-copy")
+        await context.apply(CONFIG_MAPS, V1ConfigMap(metadata=metadata, data=original.data))
+
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(CONFIG_MAPS, model=V1ConfigMap, label_selector="copy"), reconcile)
+        await asyncio.sleep(5)
+    assert server.get(CONFIG_MAPS, "c-copy")["data"] == {"a": "b"}
 
 
 async def test_context_object_raises_for_a_quarantined_object(server: FakeApiServer) -> None:

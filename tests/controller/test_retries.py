@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from informer.controller import RetryError, TerminalError
+from informer.controller import Requeue, RetryError, TerminalError
 from informer.testing import match
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES, lag_watches, operating, website
@@ -81,6 +81,25 @@ async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
         resize(server, 2)
         await asyncio.sleep(1)
     assert reconcile.call_count == 3
+
+
+async def test_requeue_resets_the_failure_count(server):
+    """When a reconcile fails twice and then returns a requeue, the requeued reconcile should see no failures."""
+    outcomes = [RetryError("not yet"), KeyError("a bug"), Requeue.after(600), TerminalError("never")]
+    failures = []
+
+    async def reconcile(_, context):
+        failures.append(context.failures)
+        outcome = outcomes.pop(0)
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(590)
+        assert failures == [0, 1, 2]
+        await asyncio.sleep(1000)
+    assert failures == [0, 1, 2, 0]
 
 
 @pytest.mark.parametrize("event", ["recreated", "terminating"])

@@ -74,6 +74,13 @@ async def test_object_that_leaves_the_selector_is_left_to_another_installation(s
         server.delete(WEBSITES, "w", namespace="a")
         await asyncio.sleep(60)
     assert (calls, len(server._list_requests(WEBSITES))) == (["a/deleted"], 1)
+    assert server.get(WEBSITES, "w", namespace="a")["metadata"]["finalizers"] == [FINALIZER]
+
+    async with managing(server.api_client()) as other:
+        theirs = other.factory.informer(WEBSITES, label_selector="!ours")
+        other.controller(theirs, Calls()).finalizer(FINALIZER, calls, unselected=False)
+        await asyncio.sleep(5)
+    assert (calls, server.objects(WEBSITES)) == (["a/deleted", "a/w"], [])
 
 
 async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import logging
 from contextlib import AsyncExitStack
 from typing import Any
@@ -125,3 +126,23 @@ async def test_multiline_reconcile_error_keeps_the_log_template(caplog: pytest.L
         await asyncio.sleep(1)
     (record,) = [record for record in caplog.records if record.levelno == logging.ERROR]
     assert (record.msg, record.args[2]) == ("controller %s: %s failed: %s (%s)", "TerminalError: one\\ntwo")
+
+
+async def test_multiline_error_is_left_to_the_programs_formatter(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When an exception has a message of several lines, the program's formatter should still format its traceback."""
+
+    class Redacting(logging.Formatter):
+        def formatException(self, _exc_info: object) -> str:
+            return "redacted"
+
+    async def log_in(_obj: object, _context: object) -> None:
+        raise ValueError("login failed\npassword")
+
+    handler = logging.StreamHandler(io.StringIO())
+    handler.setFormatter(Redacting("%(levelname)s"))
+    monkeypatch.setattr(logging.getLogger("informer.controller"), "handlers", [handler])
+    async with FakeApiServer([WIDGETS]) as server, managing(server.api_client()) as manager:
+        server.create(WIDGETS, {"metadata": {"name": "a"}})
+        manager.controller(manager.factory.informer(WIDGETS), log_in)
+        await asyncio.sleep(0.1)
+    assert handler.stream.getvalue() == "ERROR\nredacted\n"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -207,6 +208,12 @@ def test_equality_ignores_the_kind() -> None:
     assert one == other
     assert hash(one) == hash(other)
     assert one != Resource("", "v2", "pods")
+
+
+def test_resource_decoded_by_msgspec_is_hashable() -> None:
+    """When msgspec decodes a `Resource` from a program's configuration, it should work as the key of a dict."""
+    decoded = msgspec.json.decode(b'{"group": "", "version": "v1", "plural": "pods"}', type=Resource)
+    assert {Resource("", "v1", "pods", kind="Pod"): 1}[decoded] == 1
 
 
 @pytest.mark.parametrize(

@@ -334,6 +334,13 @@ async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: Evi
     assert result.message == "n1: 1 pod not evicted: default/b (disruption budget web allows no disruption)"
 
 
+async def test_blocked_node_does_not_delay_another_node(api: FakeApi, throttle: EvictionThrottle) -> None:
+    """When a PDB has blocked an eviction on one node, `evict_node` should still evict another node's pod at once."""
+    api.answers = {"a": pdb_rejection()}
+    assert outcomes(await evict_node(api, "n1", [pod("a")], throttle=throttle)) == {"a": "budget"}
+    assert outcomes(await evict_node(api, "n2", [pod("b")], throttle=throttle)) == {"b": "evicted"}
+
+
 async def test_call_before_the_retry_is_due_sends_nothing_and_repeats_its_message(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:

@@ -187,7 +187,9 @@ async def test_adding_and_removing_namespaces_updates_cache_and_handlers(
     await informer.remove_namespace("a")
     await asyncio.sleep(1)
     assert replay.known.keys() == {"c/c1"}
-    assert names(informer.lister.list()) == ["c1"]
+    assert names(index["x"]) == names(informer.lister.list()) == ["c1"]
+    with pytest.raises(NotFollowedError):
+        informer.lister.list(namespace="a")
     assert not factory.quarantined()
     await server.wait_until(lambda: server.open_watches() == 1)
     with pytest.raises(NotFollowedError):

@@ -197,6 +197,14 @@ async def test_three_permanent_errors_fail_a_wait_without_timeout(status: int):
         await informer.wait_for_sync(timeout=600)
 
 
+async def test_missing_crd_does_not_pass_for_an_empty_resource():
+    """When the API server does not serve an informer's resource, `wait_for_sync` should raise SyncError."""
+    async with FakeApiServer([]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        factory.informer(WIDGETS)
+        with pytest.raises(SyncError, match="404"):
+            await factory.wait_for_sync(timeout=30)
+
+
 async def test_occasional_403_does_not_fail_a_wait_without_timeout():
     """When LIST requests get a mix of connection errors and 403s, as from a starting API server, but never three 403s
     in a row, `wait_for_sync()` should keep waiting until a LIST succeeds.

@@ -181,6 +181,23 @@ def test_metadata_repr_hides_annotation_values() -> None:
     assert {metadata: 1}[pickle.loads(pickle.dumps(metadata))] == 1
 
 
+class KeywordMetadata(Metadata, kw_only=True):
+    generate_name: str = ""
+
+
+class MutableMetadata(Metadata, frozen=False):
+    pass
+
+
+def test_subclass_of_metadata_can_be_copied_and_pickled() -> None:
+    """When a program subclasses `Metadata`, its instances should be copied and pickled as any Struct is."""
+    original = KeywordMetadata(name="a", generate_name="a-")
+    assert copy.deepcopy(original) == pickle.loads(pickle.dumps(original)) == original
+    mutable = MutableMetadata(name="a")
+    copy.copy(mutable).name = "b"
+    assert mutable.name == "a"
+
+
 @pytest.mark.parametrize("millis", [100, 300, 700])
 def test_quantity_is_ordered_against_a_float_as_printed(millis: int) -> None:
     """When `Quantity("100m")` is compared with the float 0.1, it should be neither less nor greater, although the float

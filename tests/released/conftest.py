@@ -6,13 +6,12 @@ from prometheus_client import CollectorRegistry
 from informer import InformerOptions
 from informer.controller import Manager
 from informer.testing import FakeApiServer
-from informer.testing.eviction import BUDGETS, PODS
 from tests.released.shop_operator import CONFIG_MAPS, EVENTS, LEASES, SHOPS
 
 
 @pytest.fixture
 async def server():
-    async with FakeApiServer([SHOPS, CONFIG_MAPS, EVENTS, LEASES, PODS, BUDGETS]) as server:
+    async with FakeApiServer([SHOPS, CONFIG_MAPS, EVENTS, LEASES]) as server:
         yield server
 
 
@@ -32,8 +31,8 @@ async def start(api, registry):
     """Starts a manager, which ends with the test."""
     async with AsyncExitStack() as stack:
 
-        async def start(name="shops", **settings):
-            options = InformerOptions(registry=registry, **settings)
+        async def start(name="shops"):
+            options = InformerOptions(registry=registry)
             manager = Manager(
                 name, api=api, leader_election=False, port=None, handle_signals=False, options=options, on_fatal=print
             )

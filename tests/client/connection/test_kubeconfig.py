@@ -74,6 +74,22 @@ async def test_first_definition_wins_when_files_are_merged(monkeypatch: pytest.M
     assert str(await failure(context="unused")).startswith(f"user unused in {tmp_path}/own/second: as: ")
 
 
+async def test_context_argument_selects_the_namespace(tmp_path: Path) -> None:
+    """When `connect` is given a file and a context, `api.namespace` should be the namespace of that context."""
+    path = write(tmp_path / "config", current={}, other={})
+    config = json.loads(path.read_text())
+    config["contexts"][1]["context"]["namespace"] = "books"
+    path.write_text(json.dumps(config))
+    assert await chosen(path, "other") == ("other", NOWHERE, None, "books")
+
+
+async def test_unknown_context_is_a_config_exception(tmp_path: Path) -> None:
+    """When the kubeconfig lacks the context, the error should be catchable as kubernetes-asyncio's ConfigException."""
+    error = await failure(write(tmp_path / "config"), "toys")
+    assert isinstance(error, ConfigException)
+    assert "has no context toys" in str(error)
+
+
 @pytest.mark.parametrize("content", [None, "", "contexts: [{name: a}]"])
 async def test_pod_falls_back_to_its_service_account(
     pod: Path, monkeypatch: pytest.MonkeyPatch, content: str | None

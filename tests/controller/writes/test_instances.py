@@ -78,6 +78,32 @@ async def test_defaults_of_a_new_instance_remove_nothing(server, library):
     assert found["spec"] == {"size": 1}
 
 
+async def test_none_removes_a_field_in_a_patch_and_sets_no_value_in_an_apply(server):
+    """When an attribute is None, a patch should remove its field, and an apply should give it no value."""
+
+    @attrs.frozen
+    class Status:
+        last_error: str | None = attrs.field(metadata={"json": "lastError"})
+        checked_at: datetime = attrs.field(metadata={"json": "checkedAt"})
+
+    @dataclasses.dataclass
+    class ConfigMap:
+        metadata: Metadata
+        data: dict[str, str]
+        immutable: bool | None = None
+
+    async def act(_, context):
+        await context.patch_status(Status(None, datetime(2027, 1, 1, tzinfo=UTC)))
+        return await context.apply(CONFIG_MAPS, ConfigMap(Metadata(name="c"), {"a": "b"}))
+
+    server.create(WEBSITES, website() | {"status": {"lastError": "old", "other": "stays"}})
+    applied = await once(server, act)
+    status = server.objects(WEBSITES)[0]["status"]
+    assert status.keys() == {"checkedAt", "other"}
+    assert datetime.fromisoformat(status["checkedAt"]) == datetime(2027, 1, 1, tzinfo=UTC)
+    assert (applied["data"], applied.get("immutable")) == ({"a": "b"}, None)
+
+
 async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
     """When `Context.patch_status` is given a pydantic model, it should write the fields that the caller set or mutated,
     and keep the stored values of the other fields.

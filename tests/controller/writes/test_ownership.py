@@ -83,11 +83,16 @@ async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
     assert not caplog.records
 
 
-async def test_adopt_true_takes_over_an_existing_object(server, caplog):
-    """When `apply(adopt=True)` finds a ConfigMap of another client, it should take it over without a warning."""
-    server.create(CONFIG_MAPS, THEIRS)
-    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=True))
-    assert (found["data"], owners(found)) == ({"a": "b"}, ["a"])
+@every_cache
+async def test_adopt_true_takes_over_an_existing_object(server, site, setup, caplog):
+    """When `apply(adopt=True)` finds a ConfigMap of another client, it should take it over without a warning, and keep
+    the fields that the manifest lacks.
+    """
+    theirs = server.create(CONFIG_MAPS, THEIRS | {"data": {"a": "theirs", "chart": "1"}})
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=True), setup)
+    assert (found.uid, found["data"]) == (theirs["metadata"]["uid"], {"a": "b", "chart": "1"})
+    (owner,) = found["metadata"]["ownerReferences"]
+    assert owner.items() >= reference(site, controller=True).items()
     assert (caplog.messages, server.objects(EVENTS)) == ([], [])
 
 
@@ -249,6 +254,43 @@ async def test_removing_one_entry_from_a_shared_config_map_keeps_the_others(serv
         await asyncio.sleep(1)
     assert server.objects(CONFIG_MAPS) == [], "taking a share back creates nothing"
     assert len(server.objects(WEBSITES)) == 1
+
+
+@every_cache
+async def test_shared_apply_replaces_only_the_entry_of_its_own_object(server, setup):
+    """When an object's entry in a shared ConfigMap gets a new key or is withdrawn, only its old key should be removed."""
+
+    async def route(obj, context):
+        entry = {"data": {obj["spec"]["domain"]: obj.name}} if obj["spec"] else {}
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "routes"}, **entry}, shared=True)
+
+    for name in "bc":
+        server.create(WEBSITES, website(name))
+    async with operating(server, route, setup):
+        await asyncio.sleep(5)
+        server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop")
+        server.patch(WEBSITES, "b", {"spec": {"domain": None}}, namespace="shop")
+        await asyncio.sleep(5)
+    (routes,) = server.objects(CONFIG_MAPS)
+    assert (routes["data"], owners(routes)) == ({"new.test": "a", "c.test": "c"}, [])
+
+
+async def test_unowned_apply_replaces_what_the_reconcile_of_another_object_applied(server):
+    """When every reconcile applies one whole ConfigMap with `owned=False`, it should hold exactly the last manifest."""
+
+    async def route(_, context):
+        data = {one["spec"]["domain"]: one["metadata"]["name"] for one in server.objects(WEBSITES)}
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "routes"}, "data": data}, owned=False)
+
+    async with operating(server, route, lambda manager, _: manager.factory.informer(CONFIG_MAPS)):
+        await asyncio.sleep(5)
+        server.create(WEBSITES, website("b"))
+        await asyncio.sleep(5)
+        server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop")
+        await asyncio.sleep(5)
+    (routes,) = server.objects(CONFIG_MAPS)
+    assert (routes["data"], owners(routes)) == ({"new.test": "a", "b.test": "b"}, [])
+    assert [entry["manager"] for entry in routes["metadata"]["managedFields"]] == ["websites"]
 
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])

@@ -114,6 +114,34 @@ async def test_status_patch_with_replace_removes_omitted_map_keys(server):
 
 
 @pytest.mark.parametrize(
+    ("replace", "steps"), [(False, {"dns": {"a": "done", "mx": "done"}, "tls": "done"}), (True, {"dns": {"a": "done"}})]
+)
+async def test_second_status_patch_of_a_reconcile_keeps_what_it_does_not_name(server, replace, steps):
+    """When a reconcile patches its status twice, the second patch should keep the other members and conditions. It
+    should merge the member that it names at any depth, unless it has `replace=True`.
+    """
+    stored = {"steps": {"dns": {"mx": "done"}, "tls": "done", "old": "done"}, "plan": "free"}
+    server.patch(WEBSITES, "a", {"status": stored}, namespace="shop")
+
+    async def fill(_, context):
+        await context.patch_status({"steps": {"old": None}}, Condition("Resolved", True, "Found"))
+        await context.patch_status({"steps": {"dns": {"a": "done"}}}, READY, replace=replace)
+
+    await once(server, fill)
+    status = status_of(server, WEBSITES)
+    assert [one["type"] for one in status.pop("conditions")] == ["Resolved", "Ready"]
+    assert status == {"steps": steps, "plan": "free"}
+
+
+async def test_conditions_given_as_plain_dicts_replace_the_stored_list(server):
+    """When a status patch has a list of conditions as plain dicts, that list should replace the stored one as it is."""
+    conditions = [{"type": "Ready", "status": "False"}]
+    async with stepping(server) as step:
+        await step(reporting({"status": {"conditions": conditions}}))
+    assert status_of(server) == {"conditions": conditions, "zones": {"a": 1}}
+
+
+@pytest.mark.parametrize(
     ("arguments", "options", "error", "message"),
     [
         (({}, READY), {}, ValueError, 'pass subresource="status"'),

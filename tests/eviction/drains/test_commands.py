@@ -59,6 +59,14 @@ async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
             await cordon(api, "n9")
 
 
+async def test_cordon_and_uncordon_are_idempotent(server: Simulation, api: Any) -> None:
+    """When `cordon` or `uncordon` is called twice, the second call should succeed and leave the node as it is."""
+    server.nodes(1)
+    for command in (cordon, cordon, uncordon, uncordon):
+        await command(api, "n0")
+        assert server.cordoned("n0") == (command is cordon)
+
+
 @pytest.mark.coarse_too
 async def test_drain_succeeds_if_the_server_serves_only_nodes_and_pods(caplog: pytest.LogCaptureFixture) -> None:
     """When the fake API server has no PDB or VolumeAttachment API, `drain` should still empty a node without logging a
@@ -240,6 +248,8 @@ async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: 
     assert "and 2 more" in error.result.nodes["n0"].message
     assert (error.result.nodes["n1"].done, server.cordoned("n0")) == (True, True)
     assert pickle.loads(pickle.dumps(error)).result == error.result
+    assert (error.result.nodes["n0"].failed, server.cordoned("n1")) == (True, True)
+    assert set(error.result.nodes["n0"].blocked) == {f"default/{pod}" for pod in (*blocked, stuck)}
 
 
 @pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
@@ -330,6 +340,18 @@ async def test_unmanaged_emptydir_pod_needs_force_and_delete_emptydir_data(
     await drain(api, "n0", force=True, delete_emptydir_data=True, grace_period=given)
     options = [json.loads(one.body)["deleteOptions"] for one in server.requests if EVICTION(one)]
     assert [one.get("gracePeriodSeconds") for one in options] == [sent, sent]
+
+
+@pytest.mark.parametrize(
+    ("flag", "spec"), [("force", {"owner": ""}), ("delete_emptydir_data", {"volumes": [{"emptyDir": {}}]})]
+)
+async def test_each_flag_alone_allows_its_own_loss(server: Simulation, api: Any, flag: str, spec: Any) -> None:
+    """When a pod is either unmanaged or has an `emptyDir` volume, `drain` should need only the flag for that."""
+    pod = server.pod(*server.nodes(1), **spec)
+    assert f"default/{pod}" in str(await failing_drain(api, "n0"))
+    assert server.on("n0") == [pod]
+    assert (await drain(api, "n0", **{flag: True})).done
+    assert server.on("n0") == []
 
 
 async def test_invalid_arguments_raise_before_any_request(server: Simulation, api: Any) -> None:
