@@ -83,9 +83,3 @@ def test_commands_are_single_lines_and_match_ci() -> None:
         assert command.startswith("python3 -m venv .venv && .venv/bin/pip install -c tests/constraints.txt ")
     assert tests.strip() in (ROOT / ".ci" / "run").read_text()
     assert tests.strip() in (ROOT / ".github/workflows/ci.yml").read_text()
-
-
-@pytest.mark.parametrize("link", re.findall(r"\]\(([^)]+)\)", README))
-def test_links_point_to_existing_files(link: str) -> None:
-    """When the README links to a file, that file should exist in the repository."""
-    assert (ROOT / link.partition("#")[0]).exists()

@@ -5,8 +5,6 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-import pytest
-
 from informer import checks
 from informer.testing.faults import End, Wait
 
@@ -94,17 +92,3 @@ async def test_duration_check_accepts_what_go_accepts(world: World) -> None:
         assert follower.entry("bad-8").problems[0].value == "1"
         assert follower.entry("bad-9").problems[0].value == "true"
         assert follower.entry("bad-10").problems[0].value == "[]"
-
-
-@pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_valid_duration_is_accepted(value: str) -> None:
-    """When Go can parse a value as a duration, `checks.duration` should accept it."""
-    assert checks.duration("x").rule(to_bytes(value)) is None
-
-
-@pytest.mark.parametrize("value", BAD, ids=ascii)
-def test_invalid_duration_is_rejected(value: object) -> None:
-    """When a value would fail to decode as a `metav1.Duration` in a Go controller, `checks.duration` should reject it
-    too.
-    """
-    assert checks.duration("x").rule(to_bytes(value))

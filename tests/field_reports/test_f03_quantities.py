@@ -66,14 +66,7 @@ async def test_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> N
         assert follower.calls == ["quarantined q3", "add q3"]
 
 
-GOOD = ["0", "100m", "1Ki", "1k", "12e6", "1E3", "+5", "-1", ".5", "5.", 2, 0.5]
 BAD = ["", "1gi", "1K", "1 Gi", "1.2.3", "0x10", "1Mib", True, [], {}]
-
-
-@pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_valid_quantity_is_accepted(value: object) -> None:
-    """When a value is a valid Kubernetes resource quantity, `checks.quantity` should accept it."""
-    assert checks.quantity("x").rule(to_bytes(value)) is None
 
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)

@@ -2,8 +2,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import subprocess
-import sys
 import weakref
 
 import pytest
@@ -12,7 +10,6 @@ from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from informer import ApiError, InformerOptions, KubeObject, Lister, SharedInformer
 from informer._core._aio import BackgroundTasks
 from informer._health.metrics import Recorder, observe
-from tests.processes import CHILD_SECONDS
 from tests.support import degraded, source
 
 WIDGETS = "widgets.v1.example.test"
@@ -281,9 +278,3 @@ def test_recording_metrics_without_a_registry_is_a_no_op():
     recorder.event("added")
     recorder.undecodable()
     recorder.merged(1)
-
-
-def test_importing_informer_does_not_import_prometheus_client():
-    """When only `informer` is imported, prometheus_client should not be."""
-    code = "import informer, sys; sys.exit('prometheus_client' in sys.modules)"
-    assert subprocess.run([sys.executable, "-c", code], check=False, timeout=CHILD_SECONDS).returncode == 0

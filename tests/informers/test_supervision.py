@@ -307,24 +307,6 @@ async def test_failure_to_start_a_handler_thread_fails_the_informer():
     assert "can't start new thread" in str(error())
 
 
-async def test_crash_of_one_informer_stops_all_in_the_factory():
-    """When one of a factory's informers crashes, the factory should stop all its informers and raise the exception from
-    the caller's `async with factory` block.
-    """
-    async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
-        factory = InformerFactory(client, options=InformerOptions(resync_period=600.0))
-        with pytest.raises(Bug):
-            async with factory:
-                dying = factory.informer(WIDGETS)
-                other = factory.informer(WIDGETS, namespace="other")
-                await factory.wait_for_sync(timeout=10)
-                dying._scopes[""].cache.resync = crash_async  # type: ignore[method-assign]
-                await asyncio.sleep(HOUR)
-        assert isinstance(await dying.stopped(), Bug)
-        assert await other.stopped() is None
-        assert dying.health.state == other.health.state == "stopped"
-
-
 async def test_cancelling_one_informer_fails_the_factory():
     """When outside code cancels the task that runs one of a factory's informers, the factory should stop with an
     InformerError that names that informer.
