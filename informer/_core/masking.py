@@ -12,14 +12,15 @@ MASK = "***"
 # The user and password of a URL, or of a JSON string such as "user:password@host". The URL may be invalid just because
 # its password has a slash, a space or an `@`, so the password extends to the last `@`.
 _PAIR = r"[^\s/:]*+:(?!//).*"
-_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR})(?=@)', re.DOTALL)
+_QUOTED_PAIR = r"""(?<=['"])[^\s/:'"]++:(?!//)[^\s'"]*"""  # the same string inside a message
+_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_QUOTED_PAIR})(?=@)', re.DOTALL)
 _IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
 # A query parameter such as `password` or `access_token`, or an entry of a connection string such as
 # `host=db password=…`. Outside a query, `key=` is more often a label. Go writes the `&` in JSON as an escape.
 _SECRET_NAME = r"[\w.-]{0,30}?(?:pass|passwd|password|pwd|token|secret)"  # noqa: S105 - not a password
 _SECRET_PARAMETER = re.compile(
-    rf"((?:(?:[?&;]|\\u0026)[\w.-]{{0,30}}?(?:key|sig|signature)|(?:^|[?&;\s\"']|\\u0026){_SECRET_NAME})=)"
-    r"(?:'[^']*+'|[^&\s\"']+)",
+    rf"((?:(?:[?&;]|\\u0026)[\w.-]{{0,30}}?(?:key|sig|signature)|(?:^|[?&;,\s\"']|\\u0026){_SECRET_NAME})(?: = |=))"
+    r"(?:'[^']*+'|\\?\"[^\"]*+\"|[^&\s\"']+)",
     re.IGNORECASE,
 )
 # Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.
@@ -34,13 +35,14 @@ _MESSAGE_CHARACTERS = 2000  # more than a problem shows
 
 def mask_credentials(text: str) -> str:
     """Replace the credentials of any URL in a string with `MASK`."""
+    text = _SECRET_PARAMETER.sub(rf"\1{MASK}", text)  # first, because an `@` in `password=…` does not end a user name
     last_at = text.rfind("@")
     while last_at >= 0 and _IMAGE_DIGEST.match(text, last_at):
         last_at = text.rfind("@", 0, last_at)
     if last_at >= 0:
         # If the search ends at an `@`, then `.*` never fails, which keeps the time linear.
         text = _USER_INFO.sub(MASK, text[: last_at + 1]) + text[last_at + 1 :]
-    return _SECRET_PARAMETER.sub(rf"\1{MASK}", text)
+    return text
 
 
 def mask_value(json_text: str) -> str:

@@ -310,6 +310,11 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
         ("oci://user:pass@registry/web@sha256:12", "oci://***@registry/web@sha256:12"),
         ("host=db password='a b' user=me", "host=db password=*** user=me"),
         ("Password=abc", "Password=***"),
+        ("host=db password = abc user=me", "host=db password = *** user=me"),
+        ('Server=db;Password="a b";Encrypt=true', "Server=db;Password=***;Encrypt=true"),
+        ("cache:6379,password=abc", "cache:6379,password=***"),
+        ("Server=tcp:db,1433;Password=P@ssw0rd", "Server=tcp:db,1433;Password=***"),
+        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "jdbc:mysql://db:3306/shop?password=***&a=b"),
         *(
             (text, text)
             for text in ("key=value", "me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")
@@ -319,6 +324,19 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
 def test_only_the_credentials_of_a_url_are_masked(value, shown):
     """When a value has credentials, however malformed or long, they should be masked and the rest should stay."""
     assert Problem(("url",), json.dumps(value), "invalid").value == json.dumps(shown)
+
+
+@pytest.mark.parametrize(
+    ("reason", "shown"),
+    [
+        ("'dsn' must match ('user:p@ss@tcp(db:3306)/shop')", "'dsn' must match ('***@tcp(db:3306)/shop')"),
+        ('cannot parse "user:pass@db"', 'cannot parse "***@db"'),
+        *((text, text) for text in ("'owner': ask me@example.test", '{"owner":"me@example.test"}')),
+    ],
+)
+def test_connection_string_without_a_scheme_is_masked_in_a_reason(reason, shown):
+    """When a reason quotes `user:password@host`, it should mask the credentials and keep the rest."""
+    assert Problem(("dsn",), "", reason).reason == shown
 
 
 @pytest.mark.parametrize(
