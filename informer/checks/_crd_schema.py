@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from datetime import date
 from functools import partial
-from typing import Any, TypeAlias, get_args
+from typing import TYPE_CHECKING, Any, TypeAlias, get_args
 
 from attrs import define, field
 
@@ -30,7 +30,9 @@ from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer.checks import _openapi_formats as openapi_formats
-from informer.checks import _patterns as patterns
+
+if TYPE_CHECKING:
+    from informer.checks._patterns import Pattern
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -351,7 +353,7 @@ class Translation:
             self.unjudged.append(f"{where or 'the root'}: {rules} CEL rule{'s' * (rules > 1)} ({_RULES})")
         if "pattern" in made:
             try:
-                patterns.compiled(made["pattern"])
+                _compiled(made["pattern"])
             except ValueError as error:
                 self.unjudged.append(f"{where}: pattern {made.pop('pattern')!r}: {error}")
         if "format" in made and made["format"] in openapi_formats.UNJUDGED:
@@ -467,8 +469,14 @@ def _required(invalid: Any, _: Any, names: list[str], value: Any, _schema: Schem
                 yield invalid("required, and missing", path=(name,), instance=None)
 
 
+def _compiled(pattern: str) -> Pattern:
+    from informer.checks._patterns import compiled  # noqa: PLC0415 - it is slow to import, and few programs need it
+
+    return compiled(pattern)
+
+
 def _pattern(invalid: Any, _: Any, pattern: str, value: Any, _schema: Schema) -> Iterator[Any]:
-    if isinstance(value, str) and not patterns.compiled(pattern).is_in(value):
+    if isinstance(value, str) and not _compiled(pattern).is_in(value):
         yield invalid("does not match the pattern")
 
 
