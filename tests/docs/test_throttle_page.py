@@ -217,6 +217,20 @@ def test_guide_returns_a_late_node_on_time(guide):
 
 
 @needs_official
+def test_guide_notices_a_node_that_empties_just_in_time(guide):
+    """When a node empties during the last wait before the timeout, `drain` should count it as drained."""
+    guide.opens_at = 1
+    assert guide.run(32) == set()
+
+
+@needs_official
+def test_guide_times_out_although_a_call_keeps_failing(guide):
+    """When listing the pods always fails, `drain` should still return as soon as time is up."""
+    guide.server.faults.add(match("list", PODS), faults.status_answer(403, "Forbidden", "denied"), times=None)
+    assert (guide.run(42.5), guide.now) == ({"blocked", "free"}, pytest.approx(42.5))
+
+
+@needs_official
 def test_guide_logs_the_text_of_the_clients_error(guide, caplog):
     """When listing one node's pods is forbidden, `drain` should log the server's message, and drain the other node."""
     guide.server.faults.add(match("list", PODS), faults.status_answer(403, "Forbidden", "cannot list pods"))
