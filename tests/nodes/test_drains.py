@@ -106,7 +106,8 @@ async def test_static_pod_keeps_running(scene: Scene) -> None:
 async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene: Scene) -> None:
     """When all pods of a PDB are on a powered-off node, the drain should be blocked until the PDB sets
     `unhealthyPodEvictionPolicy: AlwaysAllow`. No kubelet can confirm that the evicted pods have stopped, so like
-    kubectl it should then succeed only with `--skip-wait-for-delete-timeout`.
+    kubectl it should then succeed only with `--skip-wait-for-delete-timeout`. Unlike kubectl's, its dry run should
+    predict that.
     """
     node = scene.nodes[0]
     await replica_set(scene, "web", container(scene, STOPS), replicas=2, terminationGracePeriodSeconds=2)
@@ -124,6 +125,14 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
 
         always_allow = {"spec": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}}
         await scene.cluster.patch(POD_DISRUPTION_BUDGETS, "web", always_allow, namespace=scene.namespace)
+        outcome = await scene.drain("kubectl", node, "--dry-run=server")
+        assert outcome.code == 0, outcome
+        outcome = await scene.drain("kube-informer", node, "--dry-run=server")
+        assert (outcome.code, "the node is unreachable" in outcome.stdout) == (1, True), outcome
+        outcome = await scene.drain("kube-informer", node, "--dry-run=server", "--skip-wait-for-delete-timeout=1")
+        assert outcome.code == 0, outcome
+        assert not any("deletionTimestamp" in pod["metadata"] for pod in await scene.pods())
+
         outcome = await scene.drain("kube-informer", node, "--output=json")
         assert (outcome.code, sorted(json.loads(outcome.stdout)["nodes"][0]["unconfirmed"])) == (1, pods), outcome
         for program in PROGRAMS:
