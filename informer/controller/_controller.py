@@ -312,7 +312,8 @@ class Controller(Runner, Generic[M]):
         except InformerError as error:
             self._failing.on_failure(item.key, None, error)
             queue.done(item, error)
-            _log.warning("controller %s: cannot tell if %s still has the finalizer: %s", self.name, item.key, error)
+            text = "controller %s: %s failed: cannot tell if it still has the finalizer: %s"
+            _log.warning(text, self.name, item.key, error)
         else:
             if obj is None or self._closing:
                 self._forget(queue, item)

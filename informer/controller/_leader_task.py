@@ -13,6 +13,7 @@ from informer._core.tasks import TaskGroup
 from informer.controller._failures import NotAsyncError, RetryError, most_serious, require_awaitable, retry_delay
 from informer.controller._leaderelection.elector import Leadership, NotLeaderError, has_ended
 from informer.controller._metrics import TaskGauges
+from informer.controller._stuck import STILL_FAILING, WARN_AFTER_SECONDS
 from informer.controller._workqueue import Backoff
 
 _log = logging.getLogger("informer.controller")
@@ -31,6 +32,7 @@ class LeaderTask:
         self._called_at = 0.0
         self._is_called = False
         self._failing_since: float | None = None
+        self._warning: asyncio.Handle | None = None  # the timer of `_warn`, for the current consecutive failures
         self._has_logged_traceback = False  # for one of the current consecutive failures
         self._closing = asyncio.Event()
 
@@ -62,6 +64,12 @@ class LeaderTask:
         Even if cancelled, this does not return before the function has exited.
         """
         self._clock = asyncio.get_running_loop().time
+        try:
+            await self._keep_running(leadership, wait)
+        finally:
+            self._cancel_warning()
+
+    async def _keep_running(self, leadership: Leadership, wait: Callable[[], Awaitable[None]]) -> None:
         failures = 0
         while not self._closing.is_set():
             # Run each attempt in its own task, so that a CancelledError from inside the function counts as an ordinary
@@ -81,11 +89,25 @@ class LeaderTask:
             failures = 1 if self._has_recovered() else failures + 1
             if failures == 1:
                 self._failing_since = self._clock()
+                self._cancel_warning()
+            if isinstance(error, RetryError) and self._warning is None:
+                # It is logged at INFO, so by default nothing would name the task for which the alert fires.
+                loop = asyncio.get_running_loop()
+                self._warning = loop.call_later(WARN_AFTER_SECONDS, self._warn, type(error).__name__)
             asked = retry_delay(error)
             delay = _BACKOFF.delay(failures) if asked is None else max(asked, _BACKOFF.initial)
             follows = f"failure {failures} in a row; it starts again in {delay:.1f} s"
             self._log_failure(error, leadership, follows, first=failures == 1)
             wait = partial(asyncio.sleep, delay)
+
+    def _warn(self, cause: str) -> None:
+        if self.gauges().failing_keys:
+            _log.warning("task %s failed: %s (%s)", self.name, cause, STILL_FAILING)
+
+    def _cancel_warning(self) -> None:
+        if self._warning is not None:
+            self._warning.cancel()
+            self._warning = None
 
     async def _call(self, leadership: Leadership, wait: Callable[[], Awaitable[None]]) -> Exception | None:
         await wait()

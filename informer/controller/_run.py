@@ -127,7 +127,7 @@ class Run:
         self.task.cancel()
         await asyncio.wait([self.task], timeout=_CANCELLED_SECONDS)
         if self.active:
-            text = "%s: the run for %s was cancelled after %g s and does not end; it occupies a worker"
+            text = "%s: %s failed: its reconcile was cancelled after %g s and does not end; it occupies a worker"
             _log.error(text, self._name, self.writes.key, self._timeout)
             on_ignored(RunTimeoutError(self._timeout, self._awaits))
             await asyncio.wait([self.task])

@@ -24,7 +24,8 @@ from informer.controller._writes.reconcile_writer import Reconciled
 _log = logging.getLogger("informer.controller")
 
 _EVENT_AFTER_SECONDS = 60.0
-_WARN_AFTER_SECONDS = 600.0  # before the alert fires
+WARN_AFTER_SECONDS = 600.0  # before the alert fires
+STILL_FAILING = "it has not succeeded for 10 minutes; the details are logged at INFO"
 
 
 class _Failure(NamedTuple):
@@ -68,11 +69,11 @@ class FailingKeys:
         if is_expected(error) and key not in self._warnings:
             # Such a failure is logged at INFO, so by default nothing would name the key for which the alert fires.
             loop = asyncio.get_running_loop()
-            self._warnings[key] = loop.call_later(_WARN_AFTER_SECONDS, self._warn, key, type(error).__name__)
+            self._warnings[key] = loop.call_later(WARN_AFTER_SECONDS, self._warn, key, type(error).__name__)
 
     def _warn(self, key: str, cause: str) -> None:
-        text = "controller %s: %s failed: %s (it has not succeeded for 10 minutes; the details are logged at INFO)"
-        _log.warning(text, self._controller, key, cause, extra={"controller": self._controller, "key": key})
+        extra = {"controller": self._controller, "key": key}
+        _log.warning("controller %s: %s failed: %s (%s)", self._controller, key, cause, STILL_FAILING, extra=extra)
 
     def forget(self, key: str) -> None:
         """End the series of a key that has succeeded, or whose object was deleted."""

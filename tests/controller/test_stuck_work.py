@@ -187,7 +187,7 @@ async def test_expected_and_short_failures_get_no_event(server):
     assert server.objects(EVENTS) == []
 
 
-async def test_reconcile_that_ignores_its_cancellation_counts_as_failing(server, gauge):
+async def test_reconcile_that_ignores_its_cancellation_counts_as_failing(server, gauge, caplog):
     """When a reconcile goes on after its timeout, its key should count as failing although the reconcile never ends."""
     released = asyncio.Event()
 
@@ -200,6 +200,7 @@ async def test_reconcile_that_ignores_its_cancellation_counts_as_failing(server,
     async with operating(server, reconcile, timeout=10, manager=gauge.settings):
         await asyncio.sleep(115)
         assert (gauge("failing_keys"), round(gauge("oldest_failure_seconds"))) == (1, 100)
+        assert "shop/a failed:" in caplog.text  # what the runbook searches for
         released.set()
         await asyncio.sleep(10)
         assert gauge("failing_keys") == 0
@@ -238,6 +239,23 @@ async def test_lasting_retry_error_is_named_once_above_info(server, caplog):
         await asyncio.sleep(3600)
     (line,) = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
     assert line.startswith("controller websites: shop/lasting failed: RetryError")
+
+
+@pytest.mark.parametrize("end", ["fails on", "keeps running", "returns"])
+async def test_lasting_retry_error_of_a_task_is_named_once_above_info(server, caplog, end):
+    """When a task has raised `RetryError` for ten minutes, one warning should name it, unless it has recovered."""
+    errors = [RetryError()] * (1000 if end == "fails on" else 5)
+
+    async def serve():
+        if errors:
+            raise errors.pop()
+        if end == "keeps running":
+            await asyncio.Event().wait()
+
+    async with operating(server, Calls(), lambda manager, _: manager.task(serve, name="serve")):
+        await asyncio.sleep(3600)
+    lines = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    assert [line.partition(" (")[0] for line in lines] == ["task serve failed: RetryError"] * (end == "fails on")
 
 
 async def test_exception_without_a_message_fails_only_its_key(server, gauge):
@@ -320,7 +338,7 @@ async def test_object_that_is_unselected_while_terminating_is_watched(server, ga
         assert len(server.objects(WEBSITES)) == (end == "removed namespace")
 
 
-async def test_unselected_object_that_cannot_be_read_counts_as_failing(server, gauge):
+async def test_unselected_object_that_cannot_be_read_counts_as_failing(server, gauge, caplog):
     """When the controller cannot find out whether an unselected object needs its cleanup, the key should be failing."""
     server.create(WEBSITES, named("shop/a", labels={"ours": "yes"}))
     async with server.api_client() as api:
@@ -333,4 +351,5 @@ async def test_unselected_object_that_cannot_be_read_counts_as_failing(server, g
         server.patch(WEBSITES, "a", {"metadata": {"labels": None}}, namespace="shop")
         await asyncio.sleep(100)
         assert gauge("failing_keys") == 1
+        assert "shop/a failed:" in caplog.text  # what the runbook searches for
         await manager.stop()
