@@ -226,8 +226,7 @@ class Controller(Runner, Generic[M]):
         if unselected:
             self._unselected.finalizers = former | {name}
         if self._started:
-            for key in self._terminating.held_keys():
-                self._expedite(key)
+            self._expedite_cleanups()
             for key in self._all_keys():
                 super().add(key)
         return self
@@ -264,9 +263,9 @@ class Controller(Runner, Generic[M]):
         Args:
             key: The object's `namespace/name`, or `name` if it is cluster-scoped. A key without an object is not
                 reconciled. For work that belongs to no object, use `Manager.singleton`.
-            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. The first
-                cleanup of a newly deleted object, and the first reconcile after a requeue's `Deadline` has passed, have
-                priority 1. A reconcile's retries keep the priority that you give it.
+            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. An object's
+                first cleanup, and the first reconcile after a requeue's `Deadline` has passed, have priority 1. A
+                reconcile's retries keep the priority that you give it.
 
         Raises:
             ValueError: `key` does not have that form.

@@ -95,14 +95,12 @@ class Runner(ABC):
         if self._queue is not None:
             self._queue.expedite(key)
 
-    def _add_cleanups(self, queue: UrgentQueue) -> set[str]:
-        """Enqueue the objects that are already waiting for the finalizer, before the initial list. Return their keys.
-
-        They are not urgent, because their cleanups may have failed before a restart, and would hold up every change.
-        """
+    def _expedite_cleanups(self) -> set[str]:
+        """Enqueue the objects that are already waiting for the finalizer, ahead of all routine work. Return their keys."""
         keys = self._terminating.held_keys()
         for key in keys:
-            queue.add(key, priority=BACKGROUND)
+            self._expedite(key)
+            Runner.add(self, key, priority=BACKGROUND)
         return set(keys)
 
     def _forget(self, queue: UrgentQueue, item: WorkItem[str]) -> None:
@@ -141,7 +139,7 @@ class Runner(ABC):
         gate = gate or Gate(writer.name, writer.informers, [self])
         self._held.can_run = partial(gate.has_namespace, gate.needed_by(self))
         queue = self._queue = UrgentQueue(self._backoff)
-        cleanups = self._add_cleanups(queue)
+        cleanups = self._expedite_cleanups()
         self._metrics.observe(self._gauges)
         try:
             async with TaskGroup() as tasks:

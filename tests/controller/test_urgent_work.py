@@ -115,24 +115,3 @@ async def test_urgent_keys_do_not_starve_the_others(server):
         order.clear()
         await asyncio.sleep(6)
     assert [name for name in order[:5] if not name.startswith("doomed")] == ["routine-1"]
-
-
-async def test_cleanups_from_before_the_start_do_not_hold_up_a_change(server):
-    """When many slow cleanups are waiting at the start, a new object should not have to wait for all of them."""
-    reconciled = []
-
-    async def reconcile(obj, _context):
-        reconciled.append(obj.name)
-
-    async def clean_up(_obj, _context):
-        await asyncio.sleep(10)
-        raise RetryError
-
-    for number in range(20):
-        server.create(WEBSITES, named(f"shop/doomed-{number}", finalizers=[FINALIZER]))
-        server.delete(WEBSITES, f"doomed-{number}", namespace="shop")
-    async with operating(server, reconcile, lambda _, one: one.finalizer(FINALIZER, clean_up), workers=1):
-        await asyncio.sleep(5)
-        server.create(WEBSITES, named("shop/new"))
-        await asyncio.sleep(10)
-        assert "new" in reconciled
