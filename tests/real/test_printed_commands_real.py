@@ -13,7 +13,7 @@ import pytest
 from informer import ApiListerWatcher, Resource, checks, scan
 from informer._core import fix_commands
 from informer.controller._writes.record.fights import WriteFight
-from informer.resources import NETWORK_POLICIES, PODS
+from informer.resources import NETWORK_POLICIES, PODS, ROLES
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS
 from tests.real.clusters import CRDS, Cluster
 from tests.real.test_writes_real import OWNERS, Place, during_a_run
@@ -72,6 +72,19 @@ async def test_hand_over_command_leaves_the_object_intact(core: Cluster, place: 
             assert await content_of(core, resource, "x", place.name) == expected
             applied = await context.apply(resource, {"metadata": {"name": "x"}}, adopt=False)
             assert {name: applied[name] for name in content} == {name: expected[name] for name in content}
+
+
+async def test_hand_over_command_does_not_pass_a_name_as_a_flag(core: Cluster, place: Place):
+    """When the object is a Role named `--all`, it should print a command that annotates only that Role."""
+    for name in ("--all", "other"):
+        await make(core, "create", ROLES, {"name": name, "namespace": place.name, "labels": {"a": "b"}})
+    other = await core.get(ROLES, "other", namespace=place.name)
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        with pytest.raises(ValueError, match="run: kubectl") as refusal:
+            await context.apply(ROLES, {"metadata": {"name": "--all"}})
+        await core.shell(str(refusal.value).partition("run: ")[2])
+        await context.apply(ROLES, {"metadata": {"name": "--all"}})
+    assert await core.get(ROLES, "other", namespace=place.name) == other
 
 
 async def test_hand_over_command_does_not_hand_over_a_namesake(core: Cluster, place: Place):

@@ -532,10 +532,10 @@ async def test_handover_command_has_a_namespace_only_if_namespaced(server):
     server.create(NODES, {"metadata": {"name": "n"}})
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
-        with pytest.raises(ValueError, match="kubectl annotate configmaps c -n shop --overwrite "):
+        with pytest.raises(ValueError, match="kubectl annotate configmaps/c -n shop --overwrite "):
             await step(applying(adopt=False))
         node = {"metadata": {"name": "n"}, "spec": {}}
-        with pytest.raises(ValueError, match="kubectl annotate nodes n --overwrite "):
+        with pytest.raises(ValueError, match="kubectl annotate nodes/n --overwrite "):
             await step(lambda context: context.apply(NODES, node, owned=False, adopt=False))
 
 

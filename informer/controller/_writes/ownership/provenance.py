@@ -164,7 +164,9 @@ def hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeO
     It must not be a `kubectl apply --server-side`. If the object was made by a client-side apply, then kubectl moves
     all of its fields to the given field manager, and removes those that the new body lacks.
     """
-    words = ["kubectl", "annotate", str(resource) if resource.group else resource.plural, obj.name]
+    resource_name = str(resource) if resource.group else resource.plural
+    # One word, because the name of an RBAC object can look like a flag, such as `--all`.
+    words = ["kubectl", "annotate", f"{resource_name}/{obj.name}"]
     if obj.namespace:
         words += ["-n", obj.namespace]
     return shlex.join([*words, "--overwrite", f"{_HAND_OVER_ANNOTATION}={_hand_over_value(reconcile, obj)}"])
