@@ -24,7 +24,7 @@ def find_context_in(
     context = kubeconfig.context(name or kubeconfig.current or "")
     allowed = {"allow_exec": allow_exec, "allow_auth_provider": allow_auth_provider, "allow_files": allow_files}
     for entry, problem, argument in _risks(context):
-        if not allowed[argument]:
+        if allowed[argument] is not True:  # A string such as "false" must not count as consent.
             raise entry.error(f"{problem}, or pass {argument}=True if you trust this kubeconfig")
     return context
 

@@ -131,6 +131,12 @@ async def test_unsafe_field_requires_its_own_allow_argument(
     assert "pass allow_" in await failure(kubeconfig)
 
 
+async def test_string_is_not_consent() -> None:
+    """When `allow_exec` is the string "false", as from an environment variable, it should reject an exec plugin."""
+    flags: dict[str, Any] = {"allow_exec": "false"}
+    assert "pass allow_exec=True" in await failure(content(exec={"apiVersion": "v1", "command": "true"}), **flags)
+
+
 @pytest.mark.real_time
 async def test_exec_plugin_runs_only_if_allowed(server: FakeApiServer, home: Path) -> None:
     """When a kubeconfig has an exec plugin, `connect_from_data` should run the plugin only with `allow_exec=True`."""
