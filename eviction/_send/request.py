@@ -36,11 +36,9 @@ _versions: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 def client_of(api: object) -> Transport:
     """Return a transport for the ApiClient that was passed, or for the one inside an API object such as `CoreV1Api`."""
     try:
-        client = find_api_client(api, instead="eviction.blocking.drain")
-        _versions.get(client.identity)  # Fail before any request if the client cannot be a key of this table.
+        return find_api_client(api, instead="eviction.blocking.drain")
     except TypeError as error:
         raise TypeError(f"cannot evict with this client: {error}") from None
-    return client
 
 
 def time_limit(seconds: float | None) -> AbstractAsyncContextManager[asyncio.Timeout, None]:
@@ -85,7 +83,7 @@ async def post_eviction(
         if version == V1 and _refuses_v1(answer):
             answer = await post(V1BETA1)
             if not _refuses_v1(answer):
-                _versions[api.identity] = V1BETA1
+                _versions[_version_key(api)] = V1BETA1
         on_answer(answer)
         return answer
 
@@ -194,12 +192,25 @@ async def _version(api: Transport, limit: float, on_unauthorized: Callable[[], A
 
     The version is looked up in API discovery once per client.
     """
-    if api.identity not in _versions:
+    key = _version_key(api)
+    if key not in _versions:
         try:
             reply = await exchange(api, "GET", "/api/v1", timeout=limit, on_unauthorized=on_unauthorized)
             resources = json.loads(reply.content or b"").get("resources", ()) if reply.status == 200 else ()
             old = any((one.get("name"), one.get("version")) == ("pods/eviction", "v1beta1") for one in resources)
         except Exception:  # noqa: BLE001 - if discovery fails, the eviction request reports the cause
             return V1
-        _versions[api.identity] = V1BETA1 if old else V1
-    return _versions[api.identity]
+        _versions[key] = V1BETA1 if old else V1
+    return _versions[key]
+
+
+def _version_key(api: Transport) -> object:
+    """Return the client as the key of `_versions`, or the transport if the client cannot be a weak key.
+
+    A wrapper that is a dataclass cannot. Its version is then looked up once for each call of a public function.
+    """
+    try:
+        _versions.get(api.identity)
+    except TypeError:
+        return api
+    return api.identity

@@ -306,8 +306,8 @@ async def test_rejected_v1_falls_back_to_v1beta1() -> None:
     assert [name for name, _ in api.evictions] == ["v1", "web-0", "web-0"]
 
 
-async def test_unhashable_client_is_refused() -> None:
-    """When a client cannot be the key under which its Eviction version is kept, it should raise before any request."""
+async def test_unhashable_client_evicts() -> None:
+    """When a client cannot be the key under which its Eviction version is kept, it should still evict the pod."""
 
     @frozen(eq=True, unsafe_hash=False)
     class Values:
@@ -315,9 +315,8 @@ async def test_unhashable_client_is_refused() -> None:
         call_api: Any
 
     inner = FakeApi()
-    with pytest.raises(TypeError, match="cannot evict with this client: unhashable"):
-        await evict(Values(inner, inner.call_api), pod("web-0"))
-    assert inner.calls == []
+    assert (await evict(Values(inner, inner.call_api), pod("web-0"))).outcome is Outcome.EVICTED
+    assert [method for method, _, _ in inner.calls] == ["GET", "POST"]
 
 
 # ---------------------------------------------------------------- one pass over a node
