@@ -9,7 +9,7 @@ client nor an event loop.
 Two terms recur. A *pass* is one iteration of a controller's loop over its nodes, such as one reconcile. A *refusal*
 is the API server's rejection of an eviction, most often because of a PodDisruptionBudget (PDB).
 
-`decide/` contains the logic that does no I/O, and `send/` the code that sends requests. `drains/` is split in the
+`_decide/` contains the logic that does no I/O, and `_send/` the code that sends requests. `_drains/` is split in the
 same way.
 """
 

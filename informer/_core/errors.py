@@ -314,7 +314,7 @@ class WaitError(InformerError):
 class AllObjectsBadError(InformerError):
     """Every object of a resource is invalid, which usually indicates a mistake in a check, the model or `decode`.
 
-    This error is not raised; `Quarantine._failure` returns it.
+    This error is not raised. An informer describes it in `health.last_error`.
     """
 
 

@@ -1,6 +1,6 @@
 """`SourceInfo`: what the library knows about a source besides its three required members.
 
-`SourceInfo.of` is the only code that looks for a source's optional members. The library's own sources keep the facts
+`SourceInfo.of` is the only code that looks for a source's optional attributes. The library's own sources keep the facts
 that have no public member in the attribute `_info`, which a user's wrapper passes on if it defines `__getattr__`.
 """
 

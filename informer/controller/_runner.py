@@ -1,7 +1,7 @@
 """The worker loop that controllers and singletons share.
 
-`triggers.py` adds keys to the work queue. This module takes each key, calls the caller's function, and returns the
-key to the queue with the outcome. `reporting.py` then logs and counts that outcome.
+`_triggers.py` adds keys to the work queue. This module takes each key, calls the caller's function, and returns the
+key to the queue with the outcome. `_reporting.py` then logs and counts that outcome.
 """
 
 from __future__ import annotations
