@@ -30,13 +30,13 @@ def protect(server, name="web", allowed=0):
 
 
 @asynccontextmanager
-async def evicting(server):
+async def evicting(server, drain_timeout="1h"):
     """Run the operator for node-1, and yield a task that ends once the node is reported as drained."""
     program = example("maintenance")
     use_virtual_clocks(vars(program))
     server.add_resource(program.MAINTENANCES)
     server.create(NODES, {"metadata": {"name": "node-1", "labels": {"pool": "a"}}})
-    spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "1h"}
+    spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": drain_timeout}
     server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
 
     async def drained():
@@ -148,6 +148,24 @@ async def test_pod_that_another_client_has_replaced_is_tried_once(server):
         evictions.deny("not now", code=429, when=lambda pod: pod["metadata"]["name"] == "a")
         await asyncio.sleep(100)
     assert [request.status for request in server.requests if request.name == "b"] == [429, 409]
+
+
+async def test_node_that_timed_out_on_a_volume_is_not_read_in_every_pass(server):
+    """When a volume is still attached after the timeout, it should check the node only every 30 seconds, and report it
+    as drained once the volume has detached.
+    """
+    FakeEvictions(server)
+    async with evicting(server, "20s") as task:
+        volume = {"name": "kubernetes.io/csi/disks.example.test^data", "devicePath": ""}
+        server.patch(NODES, "node-1", {"status": {"volumesAttached": [volume]}})
+        await asyncio.sleep(30)
+        assert drained_condition(server.get(NODES, "node-1"))["reason"] == "TimedOut"
+        earlier = len(server.requests)
+        await asyncio.sleep(90)
+        lists = [request for request in server.requests[earlier:] if request.path.endswith("/volumeattachments")]
+        assert len(lists) <= 3
+        server.patch(NODES, "node-1", {"status": {"volumesAttached": None}})
+        await asyncio.wait_for(task, 35)
 
 
 async def test_unmanaged_pod_blocks_the_drain(server):
