@@ -67,12 +67,15 @@ class SourceInfo:
         known = getattr(source, "_info", None)
         if not isinstance(known, SourceInfo):  # a user's source may have an attribute with that name
             known = cls()
+        quarantine = getattr(source, "quarantine", None)
+        is_quarantine = hasattr(type(quarantine), "_limit_entries")  # this layer may not import `Quarantine`
         return evolve(
             known,
             selects=getattr(source, "selects", None) or _cannot_tell,
             shard=getattr(source, "shard", known.shard),
             metadata_only=getattr(source, "metadata_only", known.metadata_only),
             suggest_kubectl=getattr(source, "suggest_kubectl", known.suggest_kubectl),
+            quarantine=quarantine if is_quarantine else known.quarantine,
         )
 
     def around(self, inner: SourceInfo) -> SourceInfo:

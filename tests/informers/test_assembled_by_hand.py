@@ -109,6 +109,23 @@ async def test_max_bad_limits_the_quarantine(max_bad, max_entries, syncs) -> Non
         assert (informer.health.synced, informer.health.state) == (syncs, "live" if syncs else "failing")
 
 
+async def test_wrapper_passes_on_the_quarantine() -> None:
+    """When a wrapper without `__getattr__` has its source's `quarantine`, it should report too many invalid objects."""
+    source = FakeListerWatcher(WIDGETS)
+    degraded = DegradedListerWatcher(source, model=Widget, quarantine=Quarantine(max_entries=1))
+    wrapper = SimpleNamespace(
+        resource=WIDGETS, list=degraded.list, watch=degraded.watch, quarantine=degraded.quarantine
+    )
+    source.create("valid", {"timeout": "1s"})
+    async with SharedInformer(wrapper) as informer:
+        await informer.wait_for_sync()
+        for name in ("x", "y"):
+            source.create(name, {"timeout": "1"})
+        await asyncio.sleep(5)
+        assert informer.health.state == "failing"
+        assert "2 objects are bad" in informer.health.last_error
+
+
 def test_max_bad_without_a_quarantine_is_refused() -> None:
     """When `max_bad` is set for a source that has no quarantine, it should raise instead of having no effect."""
     with pytest.raises(ValueError, match="max_bad limits a quarantine, but the source of widgets"):
