@@ -467,6 +467,24 @@ async def test_parents_can_change_a_list_that_they_have_in_common(server):
     assert pull_secrets(server) == ["new"]
 
 
+async def test_shared_apply_does_not_claim_the_default_account_of_a_new_namespace(server):
+    """When a shared apply reaches the account `default` as soon as it exists, a user's later item should stay."""
+    server.add_resource(ACCOUNTS)
+    mine = [{"name": "mine"}]
+    both = [*mine, {"name": "theirs"}]
+
+    def act(context):
+        return context.apply(ACCOUNTS, {"metadata": {"name": "default"}, "imagePullSecrets": mine}, shared=True)
+
+    async with stepping(server, owning(ACCOUNTS)) as step:
+        server.create(ACCOUNTS, {"metadata": {"name": "default", "namespace": "shop"}})
+        await step(act)
+        server.patch(ACCOUNTS, "default", {"imagePullSecrets": both}, namespace="shop")
+        with pytest.raises(ValueError, match="owns as a whole"):
+            await step(act)
+    assert server.get(ACCOUNTS, "default", namespace="shop")["imagePullSecrets"] == both
+
+
 async def test_shared_apply_does_not_restore_a_list_over_a_users_item(server):
     """When a user appends to the atomic list that the operator has set in the user's object, that item should stay."""
     server.add_resource(ACCOUNTS)

@@ -119,6 +119,15 @@ def lacks_marker(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
     return not is_reconciled_or_its_child(reconcile, obj) and not has_lasting_evidence(reconcile, obj)
 
 
+def is_default_account(resource: Resource, obj: KubeObject) -> bool:
+    """Return whether an object is the ServiceAccount `default`, which is never ours to mark.
+
+    Kubernetes creates it without any field together with its namespace. An operator that reacts to new namespaces adds
+    its fields within the same second, so `_predates_its_fields` cannot tell that the account already existed.
+    """
+    return (resource.group, resource.plural, obj.name) == ("", "serviceaccounts", "default")
+
+
 def _predates_its_fields(obj: KubeObject) -> bool:
     """Return whether no entry in `managedFields` is as old as the object, so that a user may have created it empty.
 

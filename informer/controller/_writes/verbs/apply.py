@@ -401,6 +401,8 @@ class Apply(Verb):
         """Return whether contributions have made an object, and nothing would show that after a person's edit."""
         if not self._spec.shared or self._spec.adopt or self._spec.mode is OwnershipMode.RELEASE:
             return False
+        if provenance.is_default_account(self.resource, obj):
+            return False
         return provenance.lacks_marker(self.reconcile, obj)
 
     def _has_joined_new_object(self, response: KubeObject) -> bool:
