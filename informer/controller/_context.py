@@ -591,7 +591,8 @@ class Context:
             adopt: True takes over an existing object that is not the operator's own. Otherwise such an object stays
                 unchanged and the call raises ValueError, except that `shared=True` without `adopt` adds its fields to
                 any object, as long as that overwrites no field of another manager. Such an apply does restore a field
-                that it alone has set since the operator started. True is also required to become the first owner of an
+                that it alone has set since the operator started, and changes a value other than an atomic list that it
+                has in common only with other reconciles. True is also required to become the first owner of an
                 object that has shared fields of other reconciles, and, with `owned=False`, to replace the fields of
                 another reconciled object's child.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute

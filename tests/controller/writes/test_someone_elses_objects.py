@@ -145,6 +145,31 @@ async def test_shared_apply_does_not_restore_a_value_that_it_only_had_in_common(
     assert stored(server)["data"] == {"a": "changed"}
 
 
+@every_cache
+async def test_parents_can_change_a_value_that_they_have_in_common(server, setup):
+    """When all parents apply the same key to a user's object, the first one to apply a new value should succeed."""
+    server.create(CONFIG_MAPS, THEIRS)
+    await restarted(server, setup, sharing(version="1"))
+    await for_sibling(server, sharing(version="1", b="1"))
+    server.delete(WEBSITES, "b", namespace="shop")
+    await restarted(server, setup, sharing(version="2"))
+    assert stored(server)["data"] == {"a": "theirs", "b": "1", "version": "2"}
+
+
+@pytest.mark.parametrize("key", ["a", "b", "users"], ids=["the user's too", "another parent's", "only the user's"])
+async def test_change_of_a_common_value_takes_no_other_field(server, key):
+    """When a new value of a common key comes with a change of someone else's key, it should raise and store nothing."""
+    server.create(CONFIG_MAPS, THEIRS | {"data": {"a": "theirs", "users": "1"}})
+    common = {"version": "1", "a": "theirs"}
+    await restarted(server, owning(), sharing(**common))
+    await for_sibling(server, sharing(**common, b="1"))
+    server.delete(WEBSITES, "b", namespace="shop")
+    before = stored(server)
+    with pytest.raises(ValueError, match="may only add fields"):
+        await restarted(server, owning(), sharing(**common | {"version": "2", key: "ours"}))
+    assert stored(server) == before
+
+
 async def test_shared_apply_takes_no_field_that_the_cache_has_not_seen(server):
     """When a stale cache shows only our fields in a user's object, a shared apply should keep the user's new key."""
     server.create(CONFIG_MAPS, {"metadata": THEIRS["metadata"]})

@@ -144,6 +144,21 @@ def co_owned_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -
     return frozenset(theirs & applied_paths(obj, manager))
 
 
+def common_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> set[FieldPath]:
+    """Return the fields that a contribution has in common with other contributions, and that no other client owns."""
+    others = {path for other in contributors(reconcile, obj) - {manager} for path in applied_paths(obj, other)}
+    return (applied_paths(obj, manager) & others) - co_owned_fields(reconcile, obj, manager)
+
+
+def taken_fields(before: KubeObject, after: KubeObject, manager: str) -> set[FieldPath]:
+    """Return the fields that the other field managers have lost through one manager's apply."""
+
+    def fields_of_others(obj: KubeObject) -> set[FieldPath]:
+        return {path for entry in entries(obj) if entry.get("manager") != manager for path in fields_of(entry)}
+
+    return fields_of_others(before) - fields_of_others(after)
+
+
 async def mark(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:
     """Apply the marker under `creator_name`, which must own no other field, because this apply would remove it."""
     writer = reconcile.writer

@@ -61,6 +61,7 @@ class Apply(Verb):
         self._uid = reconcile.uid if self.targets_reconciled_object else ""
         self._knew_object = False  # the last request was planned against an existing object
         self._has_met_field_conflict = False  # a shared apply has failed without force, so each later base is live
+        self._common_change_version = ""  # the resourceVersion for which `_changes_only_common_fields` was true
 
     @property
     def write_id(self) -> WriteId:
@@ -308,6 +309,8 @@ class Apply(Verb):
         if not self._spec.shared:
             return True  # `check_ownership` has accepted the object, or the body has no field
         if self._has_met_field_conflict:
+            if base.resource_version == self._common_change_version:
+                return True
             return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
         # The base may be stale. If anyone else's fields may be at stake, the server must first report the conflict.
         is_only_contributor = provenance.contributors(self.reconcile, base) <= {self._spec.manager}
@@ -320,6 +323,22 @@ class Apply(Verb):
             return False
         lost = last.co_owned - managed_fields.applied_paths(live, self._spec.manager)
         return all(lost.isdisjoint(managed_fields.fields_of(entry)) for entry in managed_fields.entries(live))
+
+    async def _changes_only_common_fields(self, live: KubeObject) -> bool:
+        """Return whether force would take only fields that this reconcile has in common with other reconciles.
+
+        If all parents apply the same label or image, one of them must be the first to apply a new value.
+        """
+        common = provenance.common_fields(self.reconcile, live, self._spec.manager)
+        if not common:
+            return False
+        result = await self._dry_run_with_force(live)
+        return result is not None and provenance.taken_fields(live, result, self._spec.manager) <= common
+
+    async def _dry_run_with_force(self, stored: KubeObject) -> KubeObject | None:
+        trial = Attempt(self.body, self.body, stored, stored)
+        request = await apply_request(self.reconcile, self._spec, trial, force=True)
+        return await self.reconcile.writer.dry_run(self.resource, self.key, request)
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Raise if a shared apply, or one to the reconciled object, would replace another manager's list or map."""
@@ -353,9 +372,7 @@ class Apply(Verb):
     async def _require_kept(self, stored: KubeObject, at_risk: dict[managed_fields.FieldPath, str]) -> None:
         if not at_risk:
             return
-        trial = Attempt(self.body, self.body, stored, stored)
-        request = await apply_request(self.reconcile, self._spec, trial, force=True)
-        result = await self.reconcile.writer.dry_run(self.resource, self.key, request)
+        result = await self._dry_run_with_force(stored)
         if result:  # otherwise the object is gone, which the apply itself will report
             may_add = not self.targets_reconciled_object
             atomic_values.require_kept(self.resource, stored, result, at_risk, may_add=may_add)
@@ -441,8 +458,11 @@ class Apply(Verb):
             return live  # `detect_noop` reports that it was recreated
         if live and is_field_conflict and self._spec.shared and not self._may_force(attempt.before):
             self._has_met_field_conflict = True
-            if not self._may_force(live):
+            if self._may_force(live):
+                return live
+            if not await self._changes_only_common_fields(live):
                 raise adoption.field_conflict(self.reconcile, self.resource, live, error.message) from None
+            self._common_change_version = live.resource_version
             return live
         if _version_of(live) == _version_of(attempt.before):
             raise error  # the base was not stale, so the conflict has another cause, such as a ResourceQuota update
