@@ -195,6 +195,18 @@ async def test_shared_apply_does_not_claim_an_object_that_existed_empty(server, 
     assert stored(server)["data"] == {"mine": "1", "a": "theirs"}
 
 
+@pytest.mark.parametrize("options", [{}, {"owned": False}], ids=str)
+async def test_uncached_object_is_checked_once_after_a_restart(server, options):
+    """When no informer has an unchanged object, each apply but the first after a restart should need one request."""
+    await restarted(server, lambda *_: None, applying(**options))
+    async with stepping(server, lambda *_: None) as step:
+        await step(applying(**options))
+        server.requests.clear()
+        await step(applying(**options))
+        await step(applying(**options))
+    assert [request.status for request in server.requests if request.plural == "configmaps"] == [200, 200]
+
+
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 async def test_own_object_is_restored_after_an_edit_and_a_restart(server, setup, options):

@@ -16,6 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
@@ -254,7 +256,7 @@ class Apply(Verb):
         if record is None:
             co_owned = self._co_owned_fields(current)
             record = WriteRecord(self.digest, current.uid, name_only=self._spec.is_name_only, co_owned=co_owned)
-        history.confirm(self.write_id, record, current.resource_version)
+        history.confirm(self.write_id, replace(record, uncached=self._if_uncached(current)), current.resource_version)
         if references_of(self.body):
             history.add_owners(current)
 
@@ -476,18 +478,23 @@ class Apply(Verb):
 
     def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:  # noqa: ARG002 - of the interface
         """Return what `_is_noop` and `choose_base` need in the next reconcile."""
-        is_cached = any(informer.selects(response) for informer in self.reconcile.writer.informers_of(self.resource))
         migration_has_ended = not self._migration.has_another_round(response)
         return WriteRecord(
             self.digest,
             response.uid,
             response.resource_version,
             fingerprint=server_side_apply.fingerprint(response, self._spec.manager),
-            uncached=None if is_cached else KubeObject.parse(canonical_json({"metadata": response["metadata"]})),
+            uncached=self._if_uncached(response),
             not_taken=self._migration.digest(response) if migration_has_ended else 0,
             name_only=self._spec.is_name_only,
             co_owned=self._co_owned_fields(response),
         )
+
+    def _if_uncached(self, obj: KubeObject) -> KubeObject | None:
+        """Return only the metadata of an object, or None if an informer caches the object."""
+        if any(informer.selects(obj) for informer in self.reconcile.writer.informers_of(self.resource)):
+            return None
+        return KubeObject.parse(canonical_json({"metadata": obj["metadata"]}))
 
     def _co_owned_fields(self, obj: KubeObject) -> frozenset[managed_fields.FieldPath]:
         if not self._spec.shared:
