@@ -8,7 +8,7 @@ from types import MappingProxyType
 import pytest
 
 from informer._core.resource import Resource
-from informer.resources import SERVICES
+from informer.resources import NODES, SERVICES
 from informer.testing import FakeApiServer, FakeCluster, StatusError, now
 
 from .conftest import CLUSTERS, PODS, WIDGETS, Http, event, widget
@@ -689,3 +689,24 @@ async def test_put_of_a_service_needs_no_resource_version(server: FakeApiServer,
     server.create(SERVICES, {"metadata": {"name": "a"}})
     body = {"metadata": {"name": "a"}, "spec": {"ports": [{"port": 80}]}}
     assert (await http("PUT", "/api/v1/namespaces/default/services/a", body))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("resource", "path", "time"),
+    [
+        (NODES, "/api/v1/nodes/a/status", "lastHeartbeatTime"),
+        (PODS, "/api/v1/namespaces/default/pods/a/status", "lastProbeTime"),
+    ],
+    ids=["node", "pod"],
+)
+async def test_missing_time_of_a_condition_is_null(
+    server: FakeApiServer, http: Http, resource: Resource, path: str, time: str
+):
+    """When a Node's condition has no heartbeat time, or a pod's no probe time, the server should return it as null."""
+    server.add_resource(NODES)
+    server.create(resource, {"metadata": {"name": "a"}})
+    without = {"type": "Drained", "status": "True"}
+    timed = {"type": "Ready", "status": "True", time: "2030-01-01T00:00:00Z"}
+    patch = {"status": {"conditions": [without, timed]}}
+    _, response = await http("PATCH", path, patch, kind=MERGE)
+    assert response["status"]["conditions"] == [without | {time: None}, timed]

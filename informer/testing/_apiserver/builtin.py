@@ -89,6 +89,19 @@ def _require_base64(value: object) -> None:
         raise DecodeError(f"illegal base64 data at input byte {illegal.start() if illegal else valid.end()}")
 
 
+def _with_condition_time(name: str) -> Callable[[Object], None]:
+    """Return a decoder that adds a time to each condition as null, because Go's `omitempty` keeps a zero time."""
+
+    def decode(obj: Object) -> None:
+        match obj:
+            case {"status": {"conditions": list(conditions)}}:
+                for condition in conditions:
+                    if isinstance(condition, dict):
+                        condition.setdefault(name, None)
+
+    return decode
+
+
 _LEASE_SPEC: Final = ("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions")
 
 
@@ -197,10 +210,15 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "endpoints"): BuiltIn(status=False, put_creates=True),
     ("", "events"): _CORE_EVENTS,
     ("", "namespaces"): BuiltIn(names=DNS_LABEL, delete_returns_object=True, selectable={"status.phase"}),
-    ("", "nodes"): BuiltIn(selectable={"spec.unschedulable"}),
+    ("", "nodes"): BuiltIn(selectable={"spec.unschedulable"}, decode=_with_condition_time("lastHeartbeatTime")),
     ("", "persistentvolumeclaims"): BuiltIn(delete_returns_object=True),
     ("", "persistentvolumes"): BuiltIn(delete_returns_object=True),
-    ("", "pods"): BuiltIn(generation=True, delete_returns_object=True, selectable=_POD_FIELDS),
+    ("", "pods"): BuiltIn(
+        generation=True,
+        delete_returns_object=True,
+        selectable=_POD_FIELDS,
+        decode=_with_condition_time("lastProbeTime"),
+    ),
     ("", "replicationcontrollers"): BuiltIn(scale=True, generation=True, selectable={"status.replicas"}),
     ("", "resourcequotas"): BuiltIn(delete_returns_object=True),
     ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),

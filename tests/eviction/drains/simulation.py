@@ -160,7 +160,7 @@ class Simulation(FakeApiServer):
         return sum(
             pod["metadata"]["labels"] == {"app": app}
             and "deletionTimestamp" not in pod["metadata"]
-            and {"type": "Ready", "status": "True"} in pod["status"]["conditions"]
+            and {"type": "Ready", "status": "True", "lastProbeTime": None} in pod["status"]["conditions"]
             for pod in self.objects(PODS)
         )
 
