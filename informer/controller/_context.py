@@ -77,6 +77,8 @@ class Context:
     - No informer of the `Manager` watches the object, or it is the `scale` subresource of a custom resource.
     - It is the first apply after a restart, and either the cache has incomplete objects (`metadata_only=True` or
       `managed_fields=False`), or the server stores a value differently, as `500m` for `cpu: 0.5`.
+    - It is a patch that the server stores differently: one with a Secret's `stringData`, or with a `Condition` for a
+      kind whose conditions have no `observedGeneration`, such as a Deployment.
     - The previous write got no response, or the cache lacks a state that this process has written or read.
 
     If the server prunes a patched field and a mutating webhook changes the object on every write, each patch triggers
