@@ -203,10 +203,10 @@ class World:
         holder, renewed_at = "", 0.0
         for request in self.server.requests:
             agent = request.headers.get("user-agent", "")
-            if request.asks_for(LEASES) and request.method != "GET" and request.status in {200, 201}:
+            if request._asks_for(LEASES) and request.method != "GET" and request.status in {200, 201}:
                 holder = agent if json.loads(request.body)["spec"].get("holderIdentity") else ""
                 renewed_at = request.time
-            elif request.method != "GET" and not request.asks_for(LEASES):
+            elif request.method != "GET" and not request._asks_for(LEASES):
                 assert agent == holder, f"{agent} wrote {request} while {holder} had the lease"
                 assert request.time < renewed_at + RENEW_DEADLINE, f"{agent} wrote {request} after its lease was lost"
 
