@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator
-from typing import Final, TypeVar
+from collections.abc import AsyncIterable, Callable, Generator, Hashable, Iterable, Iterator
+from typing import Final, Protocol, TypeVar
 
 from eviction._decide.pods import PodRef
 from eviction._decide.refusal import BUDGET_KINDS, Refusal
@@ -12,6 +12,16 @@ from eviction._decide.refusal import BUDGET_KINDS, Refusal
 _K = TypeVar("_K")
 
 _NOT_ASYNC: Final = "evict must be a blocking function; with an asynchronous client, use evict_node() or acquire()"
+
+
+class Budgets(Protocol):
+    """The methods of `BudgetIndex` that `attempt` calls. That class depends on the throttle, so the throttle cannot name it."""
+
+    def waiting(self, key: Hashable, pod: PodRef, /, *, since: int | None = None) -> None:
+        """Register a key to be released as soon as the pod's PDBs allow its eviction."""
+
+    def forget(self, key: Hashable, /) -> None:
+        """Unregister a waiting key."""
 
 
 def require_blocking(evict: object) -> None:

@@ -52,13 +52,10 @@ from eviction._decide.backoff import (
 )
 from eviction._decide.departures import Departures
 from eviction._decide.history import NodeHistories
-from eviction._decide.own_evictions import pods_blocked_by_budgets, refusals_of, require_blocking
+from eviction._decide.own_evictions import Budgets, pods_blocked_by_budgets, refusals_of, require_blocking
 from eviction._decide.refusal import Refusal, RefusalKind
 from eviction._decide.requeue import Requeue
 from eviction._decide.seconds import at_least
-
-if TYPE_CHECKING:
-    from eviction._decide.budget_index import BudgetIndex
 
 _log = logging.getLogger("eviction.drain")
 
@@ -346,7 +343,7 @@ class EvictionThrottle:
             return self._now()
 
     def attempt(
-        self, key: _K, evict: Callable[[_K], Iterable[Refusal]], /, *, budgets: BudgetIndex | None = None
+        self, key: _K, evict: Callable[[_K], Iterable[Refusal]], /, *, budgets: Budgets | None = None
     ) -> Requeue:
         """Call `evict(key)` unless the key has to wait, record its refusals, and return when to try again.
 
@@ -357,8 +354,8 @@ class EvictionThrottle:
             key: The key, usually the name of a node.
             evict: A blocking function that sends the evictions for all of the key's pods. For each one that fails, it
                 yields `classify_refusal(error, pod)`. It may also return a list.
-            budgets: An index of PodDisruptionBudgets (PDBs). It ends the key's delay, and calls its `wake` function,
-                as soon as a PDB that has blocked a pod allows a disruption.
+            budgets: A `BudgetIndex`. It ends the key's delay, and calls its `wake` function, as soon as a
+                PodDisruptionBudget (PDB) that has blocked a pod allows a disruption.
 
         Returns:
             `Requeue.DONE` if every eviction was accepted or found its pod gone, and otherwise a requeue for the end of
