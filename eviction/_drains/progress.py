@@ -243,6 +243,8 @@ class DrainError(InformerError):
 
     __module__ = "eviction"  # the name in tracebacks
 
+    result: DrainResult
+
     def __init__(self, result: DrainResult) -> None:
         require_instance("result", result, DrainResult, "a DrainResult")
         lines = [str(node) for node in result.nodes.values() if not node.done]

@@ -111,6 +111,12 @@ class ApiError(InformerError):
         retry_after: The number of seconds that the server asked the client to wait, or None.
     """
 
+    status: int
+    reason: str
+    message: str
+    causes: Sequence[Mapping[str, str]]
+    retry_after: float | None
+
     # What `is_gone` needs to know about a 404. The defaults apply to an error that was constructed directly.
     _may_be_about_an_object = True
     _details_name = ""
@@ -266,6 +272,8 @@ class IncompleteError(InformerError):
         keys: The keys of the omitted objects. It is empty if they are unknown.
     """
 
+    keys: Sequence[str]
+
     def __init__(self, message: str, keys: Sequence[str] = ()) -> None:
         super().__init__(message)
         self.keys = keys
@@ -280,6 +288,8 @@ class QuarantinedError(InformerError):
     Attributes:
         entry: The quarantined object, with its problems and the commands that fix it.
     """
+
+    entry: QuarantinedObject
 
     def __init__(self, entry: QuarantinedObject) -> None:
         super().__init__(f"{entry.key} exists but is quarantined: {entry.summary}")
@@ -305,6 +315,9 @@ class WaitError(InformerError):
             `wait_for` fills in the state that the condition was called with.
     """
 
+    reason: str
+    object: Any
+
     def __init__(self, message: str, reason: str = "", object: Any = None) -> None:  # noqa: A002 - as in `Added`
         super().__init__(message)
         self.reason = reason
@@ -328,6 +341,9 @@ class TooManyBadObjectsError(InformerError):
         count: The number of invalid objects.
         limit: The maximum that is allowed.
     """
+
+    count: int
+    limit: int
 
     def __init__(self, count: int, limit: int) -> None:
         super().__init__(f"{count} objects are bad, and max_bad allows {limit}: check `decode` and `checks` first")

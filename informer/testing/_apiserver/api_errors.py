@@ -44,6 +44,11 @@ class StatusError(Exception):
 
     __module__ = "informer.testing"  # the name in tracebacks
 
+    code: int
+    reason: str
+    body: dict[str, Any]
+    headers: dict[str, str]
+
     def __init__(
         self,
         code: int,
