@@ -12,7 +12,8 @@ MASK = "***"
 # The user and password of a URL, or of a JSON string such as "user:password@host". The URL may be invalid just because
 # its password has a slash, a space or an `@`, so the password extends to the last `@`.
 _PAIR = r"[^\s/:]*+:(?!//).*"
-_QUOTED_PAIR = r"""(?<=['"])[^\s/:'"]++:(?!//)[^\s'"]*"""  # the same string inside a message
+# The same string inside a message, unless it is a URL, whose scheme may have several parts as in `jdbc:mysql://`.
+_QUOTED_PAIR = r"""(?<=['"])[^\s/:'"]++:(?!(?:\w++:)*+//)[^\s'"]*"""
 _USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_QUOTED_PAIR})(?=@)', re.DOTALL)
 _IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
 # A query parameter such as `password` or `access_token`, or an entry of a connection string such as
@@ -20,7 +21,7 @@ _IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
 _SECRET_NAME = r"[\w.-]{0,30}?(?:pass|passwd|password|pwd|token|secret)"  # noqa: S105 - not a password
 _SECRET_PARAMETER = re.compile(
     rf"((?:(?:[?&;]|\\u0026)[\w.-]{{0,30}}?(?:key|sig|signature)|(?:^|[?&;,\s\"']|\\u0026){_SECRET_NAME})(?: = |=))"
-    r"(?:'[^']*+'|\\?\"[^\"]*+\"|[^&\s\"']+)",
+    r"(?:'[^']*+'|\\?\"[^\"]*+\"(?!\w)|[^&\s\"']+)",  # a quote before a word opens the next string
     re.IGNORECASE,
 )
 # Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.

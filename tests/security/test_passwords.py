@@ -340,6 +340,18 @@ def test_connection_string_without_a_scheme_is_masked_in_a_reason(reason, shown)
 
 
 @pytest.mark.parametrize(
+    ("reason", "shown"),
+    [
+        ("cannot parse 'jdbc:mysql://me@example.test:a b@db'", "cannot parse 'jdbc:mysql://***@db'"),
+        ('must not contain "password=", got "password=abc"', 'must not contain "password=", got "password=***"'),
+    ],
+)
+def test_quotes_in_a_reason_do_not_hide_a_password_from_the_mask(reason, shown):
+    """When a reason quotes a JDBC URL, or a parameter's name before its value, it should mask the whole password."""
+    assert Problem(("dsn",), "", reason).reason == shown
+
+
+@pytest.mark.parametrize(
     "denier",
     ['admission webhook "a.test" denied the request', "ValidatingAdmissionPolicy 'a' with binding 'b' denied request"],
 )
