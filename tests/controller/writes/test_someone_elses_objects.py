@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 
 import pytest
@@ -24,7 +25,7 @@ from tests.controller.operating import (
     reference,
     website,
 )
-from tests.controller.writes.stepping import FORBIDDEN, before_writes, stepping
+from tests.controller.writes.stepping import FORBIDDEN, before_writes, stepping, touch
 
 every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 NAME_ONLY = {"metadata": {"name": "c"}}
@@ -170,6 +171,42 @@ async def test_change_of_a_common_value_takes_no_other_field(server, key):
     assert stored(server) == before
 
 
+@pytest.mark.parametrize("conflicts", range(8))
+async def test_change_of_a_common_value_never_overwrites_a_concurrent_edit(server, conflicts):
+    """When a user edits a common key of a busy object just before any of the attempts, the user's value should stay."""
+    server.create(CONFIG_MAPS, THEIRS)
+    await restarted(server, owning(), sharing(version="1"))
+    await for_sibling(server, sharing(version="1"))
+    server.delete(WEBSITES, "b", namespace="shop")
+    writes = itertools.count()
+
+    def interfere():
+        if next(writes) < conflicts:
+            touch(server)
+        else:
+            edit(server, version="theirs")
+
+    before_writes(server, interfere, times=conflicts + 1, name="c")
+    with pytest.raises(ValueError, match="may only add fields"):
+        await restarted(server, owning(), sharing(version="2"))
+    assert stored(server)["data"]["version"] == "theirs"
+
+
+async def test_common_value_does_not_permit_overwriting_an_owner_reference(server, site):
+    """When a user has changed an owner reference that a shared apply sets, it should raise and keep that change."""
+    server.create(CONFIG_MAPS, THEIRS)
+    other = server.create(CONFIG_MAPS, config_map("other", namespace="shop"))
+    body = config_map(ownerReferences=[reference(site), reference(other)]) | {"data": {"version": "1"}}
+    await restarted(server, owning(), applying(body, shared=True, adopt=True))
+    await for_sibling(server, sharing(version="1"))
+    server.delete(WEBSITES, "b", namespace="shop")
+    edited = [reference(site), reference(other, blockOwnerDeletion=True)]
+    server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": edited}}, namespace="shop")
+    with pytest.raises(ValueError, match="may only add fields"):
+        await restarted(server, owning(), applying(body, shared=True))
+    assert stored(server)["metadata"]["ownerReferences"] == edited
+
+
 async def test_shared_apply_takes_no_field_that_the_cache_has_not_seen(server):
     """When a stale cache shows only our fields in a user's object, a shared apply should keep the user's new key."""
     server.create(CONFIG_MAPS, {"metadata": THEIRS["metadata"]})
@@ -205,6 +242,19 @@ async def test_uncached_object_is_checked_once_after_a_restart(server, options):
         await step(applying(**options))
         await step(applying(**options))
     assert [request.status for request in server.requests if request.plural == "configmaps"] == [200, 200]
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+async def test_uncached_object_is_checked_again_after_a_change(server, has_restarted):
+    """When another parent has adopted an object that no informer has, the next unowned apply should leave it alone."""
+    if has_restarted:
+        await restarted(server, lambda *_: None, applying(owned=False))
+    async with stepping(server) as step:
+        await step(applying(owned=False))
+        await for_sibling(server, applying(NAME_ONLY | {"data": {"b": "1"}}, adopt=True))
+        with pytest.raises(ValueError, match="was applied for Website b"):
+            await step(applying(owned=False))
+    assert (stored(server)["data"], owners(stored(server))) == ({"b": "1"}, ["b"])
 
 
 @every_cache

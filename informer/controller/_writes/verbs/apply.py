@@ -7,8 +7,8 @@
 - After 409 Conflict, `recover` fetches the live object, and the checks are repeated with that object as the base.
 - `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 
-If the apply sets an owner or has `take_fields_of`, it carries the base's resourceVersion as a precondition (see `plan`). A
-stale base is then harmless, because the server rejects the write.
+If the apply sets an owner, has `take_fields_of` or has only a remembered base, it carries the base's resourceVersion as a
+precondition (see `plan`). A stale base is then harmless, because the server rejects the write.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMod
 _ATTEMPTS_WITH_PRECONDITION = 5
 """If the object changes before each of these attempts, the apply drops its resourceVersion precondition.
 
-It then relies on the read just before it, and on live reads of the owners. An apply that creates the object or that
-is made by a finalizer always keeps its precondition.
+It then relies on the read just before it, and on live reads of the owners. An apply always keeps its precondition if
+it creates the object, is made by a finalizer, or forces a change of common fields in someone else's object.
 """
 
 
@@ -180,7 +180,9 @@ class Apply(Verb):
         elif attempt.base is None:
             attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
         elif self._spec.mode is OwnershipMode.UNOWNED and not self._spec.take_from:
-            attempt.has_precondition = False  # the uid identifies the object that was checked, and no owner is set
+            # The uid identifies the object that was checked, and no owner is set. But no watch updates a remembered base.
+            last = self._last_record()
+            attempt.has_precondition = last is not None and attempt.base is last.uncached
         elif self.reconcile.finalizing:
             attempt.has_precondition = True  # the owner is terminating, so a live read of it would drop its reference
         else:
@@ -334,11 +336,11 @@ class Apply(Verb):
         common = provenance.common_fields(self.reconcile, live, self._spec.manager)
         if not common:
             return False
-        result = await self._dry_run_with_force(live)
+        result = await self._dry_run_with_force(live, await self.wanted_owners(self.body))
         return result is not None and provenance.taken_fields(live, result, self._spec.manager) <= common
 
-    async def _dry_run_with_force(self, stored: KubeObject) -> KubeObject | None:
-        trial = Attempt(self.body, self.body, stored, stored)
+    async def _dry_run_with_force(self, stored: KubeObject, owners: Sequence[Reference] = ()) -> KubeObject | None:
+        trial = Attempt(self.body, self.body, stored, stored, owners=list(owners))
         request = await apply_request(self.reconcile, self._spec, trial, force=True)
         return await self.reconcile.writer.dry_run(self.resource, self.key, request)
 
@@ -352,7 +354,8 @@ class Apply(Verb):
             attempt.depend_on(stored)
         elif self._has_met_field_conflict:
             await self._require_kept(attempt.before, self._at_risk_in_shared_object(attempt.before))
-            if attempt.retries < _ATTEMPTS_WITH_PRECONDITION:
+            is_common_change = attempt.before.resource_version == self._common_change_version
+            if is_common_change or attempt.retries < _ATTEMPTS_WITH_PRECONDITION:
                 attempt.depend_on(attempt.before)
 
     def _is_another_managers(self, entry: managed_fields.Entry) -> bool:
