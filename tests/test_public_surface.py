@@ -11,10 +11,12 @@ from tests.docs.test_pages import reference
 
 
 def public_modules(name):
+    """Import only the packages, because the tests of the pytest plugin need to be the first to import that."""
     yield name
-    for child in pkgutil.iter_modules(getattr(importlib.import_module(name), "__path__", [])):
+    for child in pkgutil.iter_modules(importlib.import_module(name).__path__):
         if not child.name.startswith("_"):
-            yield from public_modules(f"{name}.{child.name}")
+            path = f"{name}.{child.name}"
+            yield from public_modules(path) if child.ispkg else [path]
 
 
 def test_only_documented_modules_have_no_underscore():

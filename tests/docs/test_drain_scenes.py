@@ -14,6 +14,7 @@ from eviction import Deadline, EvictionThrottle
 from informer import InformerOptions, Resource, blocking
 from informer.resources import NODES, PODS
 from informer.testing import now
+from tests.clients import needs_official
 from tests.docs.pages import load
 from tests.docs.scenes import Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
@@ -161,6 +162,7 @@ class BlockingLoop(OnePass):
         asyncio.run_coroutine_threadsafe(sleep(), self.loop).result()
 
 
+@needs_official
 class TestGuideDrain(BlockingLoop):
     program = "throttle: drain"
 

@@ -29,7 +29,8 @@ class TestWaitForPods(Example):
 
     async def run(self):
         self.ready = await self.names["wait_for_pods"](self.api, "app=web")
-        assert self.objects(PODS)["slow"]["status"] == READY, "the wait has ended although a pod is not ready"
+        stored = READY | {"conditions": [one | {"lastProbeTime": None} for one in READY["conditions"]]}
+        assert self.objects(PODS)["slow"]["status"] == stored, "the wait has ended although a pod is not ready"
 
     def check_others(self):
         assert self.ready != ["quick"]  # the wait concerns all pods, so it has no partial result

@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from informer._models.list_items import pair_items
+from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
-from tests.models.test_overlay import edited
 from tests.models.writing import written_back
 
 

@@ -7,8 +7,8 @@ import itertools
 import pytest
 
 from informer._models import list_items
+from tests.models.editing import edited
 from tests.models.reading import REQUIRED, each_library, make
-from tests.models.test_overlay import edited
 from tests.models.writing import written_back
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from tests.controller.operating import writes
 from tests.controller.writes.test_instances import replaced
+from tests.models.editing import edited
 from tests.models.reading import REQUIRED, each_library, make
-from tests.models.test_overlay import edited
 from tests.models.writing import reconciled_status, written_back
 
 Source = make("attrs", "Source", kind=(str, ""))

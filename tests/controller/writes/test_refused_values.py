@@ -15,8 +15,8 @@ from informer.testing import match
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes.stepping import is_write, stepping
 from tests.controller.writes.test_instances import create
+from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, make
-from tests.models.test_overlay import edited, setting
 from tests.models.writing import run, written_back
 
 NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
