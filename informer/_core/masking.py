@@ -15,6 +15,8 @@ _PAIR = r"[^\s/:]*+:(?!//).*"
 # The same string inside a message, unless it is a URL, whose scheme may have several parts as in `jdbc:mysql://`.
 _QUOTED_PAIR = r"""(?<=['"])[^\s/:'"]++:(?!(?:\w++:)*+//)[^\s'"]*"""
 _USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_QUOTED_PAIR})(?=@)', re.DOTALL)
+# A URL's password, as opposed to its port. It may contain something that looks like a parameter, such as `;key=`.
+_URL_PASSWORD = re.compile(r"""(?<=://)([^\s/:]*+:)(?!\d++\W)[^\s/'"@]*+(?=@)""")
 _IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
 # A query parameter such as `password` or `access_token`, or an entry of a connection string such as
 # `host=db password=…`. Outside a query, `key=` is more often a label. Go writes the `&` in JSON as an escape.
@@ -36,7 +38,8 @@ _MESSAGE_CHARACTERS = 2000  # more than a problem shows
 
 def mask_credentials(text: str) -> str:
     """Replace the credentials of any URL in a string with `MASK`."""
-    text = _SECRET_PARAMETER.sub(rf"\1{MASK}", text)  # first, because an `@` in `password=…` does not end a user name
+    text = _URL_PASSWORD.sub(rf"\1{MASK}", text)
+    text = _SECRET_PARAMETER.sub(rf"\1{MASK}", text)  # next, because an `@` in `password=…` does not end a user name
     last_at = text.rfind("@")
     while last_at >= 0 and _IMAGE_DIGEST.match(text, last_at):
         last_at = text.rfind("@", 0, last_at)
