@@ -38,7 +38,9 @@ async def test_taints_of_others_survive(core: Cluster, managed_fields):
     """
     name = f"informer-test-{uuid.uuid4().hex[:10]}"
     theirs, mine = ({"key": f"example.test/{key}", "effect": "NoSchedule"} for key in ("theirs", "mine"))
-    await core.own(NODES, {"metadata": {"name": name}})
+    # The taint that a new Node gets can be removed at any moment, so another one keeps the list from disappearing.
+    first = {"key": "informer.test/first", "effect": "NoSchedule"}
+    await core.own(NODES, {"metadata": {"name": name}, "spec": {"taints": [first]}})
     if managed_fields == "none":
         await core.patch(NODES, name, {"metadata": {"managedFields": [{}]}})
     done = asyncio.get_running_loop().create_future()
