@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import inspect
 from collections.abc import Hashable, Iterable, Mapping
 from datetime import timedelta
 from types import MappingProxyType
@@ -195,10 +194,10 @@ async def evict_node(
 ) -> NodeResult:
     """Try once to evict each given pod of a node, unless the throttle delays the node, and return when to try again.
 
-    Call this again after each requeue until it is `Requeue.DONE`, which means that the pods have stopped. The list of
-    pods may be out of date. While evicted pods terminate, the delay is the time waited so far, from 1 s to 30 s. After
-    each delay, the call lists them by name until it finds one that is still there, which needs the RBAC permission to
-    `list` pods. If you only need the evictions to be accepted, leave out the terminating pods.
+    Call this again after each requeue. Without a deadline, the requeue is `Requeue.DONE` once the pods have stopped. The
+    list of pods may be out of date. While evicted pods terminate, the delay is the time waited so far, from 1 s to 30 s.
+    After each delay, the call lists them by name until it finds one that is still there, which needs the RBAC permission
+    to `list` pods. If you only need the evictions to be accepted, leave out the terminating pods.
 
     A pod is evicted once. It gets another eviction only after five minutes, and only if a lookup does not find it gone.
     A *replacement* is a pod that the same controller has created on the node since an eviction. If it tolerates the
@@ -230,7 +229,6 @@ async def evict_node(
         node: The node's key in the throttle. Use `(name, uid)` if a node can be recreated under the same name.
         pods: The node's pods. Pod objects go through `pods_to_evict`, so DaemonSet pods and static pods stay. A `PodRef`
             is evicted as it is, so pass the result of `pods_to_evict(pods, force=True)`, for example, to allow a loss.
-            Do not reuse an iterator, such as a `filter`, because the node would look empty in the second call.
         throttle: The throttle. Pass the same instance to every call for one cluster, and another for each other cluster.
         deadline: The time by which the drain must finish. By default there is none.
         budgets: An index of PodDisruptionBudgets. With it, evictions that would be rejected are skipped, and the
@@ -244,9 +242,9 @@ async def evict_node(
         The result for each pod, and when to call this function again.
 
     Raises:
-        ValueError: `pods_to_evict` refuses a pod, the pod objects are on several nodes, `pods` is an exhausted
-            generator, `concurrency` is less than one, or the grace period is negative. No request was sent.
-        TypeError: `api_client` is not a supported client.
+        ValueError: `pods_to_evict` refuses a pod, the pod objects are on several nodes, `pods` is a generator that
+            has been read, `concurrency` is less than one, or the grace period is negative. No request was sent.
+        TypeError: `api_client` is not a supported client, or `pods` is an iterator other than a generator.
     """
     from eviction._send import request  # noqa: PLC0415 - keeps `import eviction` cheap
     from eviction._send.leaving import LeavingPods  # noqa: PLC0415 - likewise
@@ -327,8 +325,6 @@ async def evict_node(
 
 def _select(pods: Iterable[PodLike], throttle: EvictionThrottle) -> list[PodRef]:
     """Return the pods that have to leave, sorted and each only once. A `PodRef` is the caller's own choice."""
-    if inspect.isgenerator(pods) and inspect.getgeneratorstate(pods) == inspect.GEN_CLOSED:
-        raise ValueError("pods is an exhausted generator, so the node would look empty; pass a list")
     given = list(pods)
     _require_one_node(given)
     # A webhook that handles an eviction itself can remove the pod's owner, which must not make the pod require `force`.

@@ -39,7 +39,7 @@ async def delays_of_node(clock, attempts):
     delays = []
     for responses in attempts:
         api = FakeApi(dict.fromkeys("abcd", iter(responses).__next__))
-        result = await evict_node(api, "n1", map(pod, "abcd"), throttle=throttle, concurrency=1)
+        result = await evict_node(api, "n1", [*map(pod, "abcd")], throttle=throttle, concurrency=1)
         delays.append(result.requeue.delay)
         clock.advance(delays[-1])
     return delays

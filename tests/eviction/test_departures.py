@@ -4,11 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
+from itertools import chain
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import Deadline, EvictionMetrics, EvictionThrottle, Outcome, PodRef, Requeue, evict_node, pods_to_evict
+from eviction import (
+    Deadline,
+    EvictionMetrics,
+    EvictionThrottle,
+    Outcome,
+    PodRef,
+    Requeue,
+    drain,
+    evict_node,
+    pods_to_evict,
+)
 from informer.resources import PODS
 from informer.testing import now
 
@@ -108,6 +120,35 @@ async def test_exhausted_generator_is_refused(throttle):
     assert (await evict_node(api, "n1", pods, throttle=throttle)).blocked
     with pytest.raises(ValueError, match="exhausted generator"):
         await evict_node(api, "n1", pods, throttle=throttle)
+
+
+@pytest.mark.parametrize("iterator", [iter, partial(filter, None), partial(map, dict), chain])
+async def test_iterator_that_may_be_exhausted_is_refused(server, node, iterator):
+    """When an iterator cannot show whether it was read before, it should raise instead of reporting an empty node."""
+    server.pod("n0")
+    pods = iterator(node.pods())
+    assert list(pods)
+    with pytest.raises(TypeError, match=r"pass list\(pods\)"):
+        await node.call(pods)
+    with pytest.raises(TypeError, match=r"pass list\(pods\)"):
+        pods_to_evict(pods)
+    with pytest.raises(TypeError, match=r"pass list\(nodes\)"):
+        await drain(node.api, iterator([]))
+
+
+@pytest.mark.parametrize("read", [next, list])
+async def test_only_an_unread_generator_is_accepted(server, node, read):
+    """When a generator has been read in part or in full, it should raise. A new one should be accepted, even if empty."""
+    server.pod("n0")
+    pods, names = (one for one in node.pods()), (name for name in ["n0"])
+    assert all([read(pods), read(names)])
+    with pytest.raises(ValueError, match=r"pass list\(pods\)"):
+        await node.call(pods)
+    with pytest.raises(ValueError, match=r"pass list\(pods\)"):
+        pods_to_evict(pods)
+    with pytest.raises(ValueError, match=r"pass list\(nodes\)"):
+        await drain(node.api, names)
+    assert (await node.call(one for one in ())).requeue == Requeue.DONE
 
 
 async def test_evicted_pod_needs_no_consent(server, node):
@@ -219,6 +260,12 @@ async def test_no_lookup_while_blocked_or_overloaded(throttle, clock):
         assert (await evict_node(api, "n2", [pod("b", terminating=True)], throttle=throttle)).requeue.delay == 30
         clock.advance(1)
     assert (lookups(api), api.count("a")) == (0, 1)
+
+
+async def test_empty_node_is_requeued_for_its_deadline(node):
+    """When it is given no pods before the deadline, it should requeue for the deadline, as its docstring says."""
+    deadline = Deadline.since(now(), 600, now=now(), clock=asyncio.get_running_loop().time)
+    assert (await node.call([], deadline=deadline)).requeue.delay == pytest.approx(600)
 
 
 async def test_deadline_is_noticed_while_a_pod_terminates(server, node):
