@@ -67,7 +67,7 @@ def test_examples_retry_a_blocked_eviction_despite_another_error(other, order):
 
 def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
     """When an eviction is rejected, `evict` from docs/throttle.md should continue with the next pod. It should skip
-    pods that are already terminating.
+    pods that are already terminating, and give a pod whose own grace period is 0 one second.
     """
     client = pytest.importorskip("kubernetes.client")
     pods = [pod(name, "node") for name in ("a", "terminating", "b")]
@@ -75,12 +75,13 @@ def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
         one["metadata"]["uid"] = one["metadata"]["name"]
         one["spec"]["dnsPolicy"] = "Default"
     pods[1]["metadata"]["deletionTimestamp"] = "2030-01-01T00:00:00Z"
+    pods[2]["spec"]["terminationGracePeriodSeconds"] = 0
     core = Mock()
-    core.list_pod_for_all_namespaces.return_value.items = pods
+    core.list_pod_for_all_namespaces.return_value.items = [client.V1Pod.from_dict(one) for one in pods]
     core.create_namespaced_pod_eviction.side_effect = [client.ApiException(403), client.ApiException(503)]
     assert [refusal.status for refusal in program("throttle", "drain")["evict"](core, "node")] == [403, 503]
     sent = [call.args[2]["deleteOptions"] for call in core.create_namespaced_pod_eviction.call_args_list]
-    assert sent == [{"preconditions": {"uid": uid}} for uid in "ab"]
+    assert sent == [{"preconditions": {"uid": "a"}}, {"preconditions": {"uid": "b"}, "gracePeriodSeconds": 1}]
 
 
 def test_documented_unit_test_passes():

@@ -130,6 +130,21 @@ async def test_guide_drains_with_an_optional_timeout(core: Cluster) -> None:
     assert not await pool.pods(node)
 
 
+async def test_guide_does_not_force_delete_a_pod(core: Cluster) -> None:
+    """When a pod's own grace period is 0, the guide's `evict` should leave it terminating until it has stopped."""
+    kubernetes = pytest.importorskip("kubernetes")
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    for app, seconds in (("instant", 0), ("slow", 45)):
+        await pool.app(app, 1, stops_after=600, terminationGracePeriodSeconds=seconds)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    with kubernetes.config.new_client_from_config(str(core.kubeconfig)) as client:
+        refusals = program("throttle", "drain")["evict"](kubernetes.client.CoreV1Api(client), node)
+        assert await asyncio.to_thread(list, refusals) == []
+    on_node = [pod["metadata"] for pod in await pods_of(pool) if pod["spec"].get("nodeName") == node]
+    assert {one["labels"]["app"]: one["deletionGracePeriodSeconds"] for one in on_node} == {"instant": 1, "slow": 45}
+
+
 async def pods_of(pool: Pool) -> list[dict]:
     return (await pool.cluster.request("GET", PODS.path(pool.namespace)))["items"]
 
