@@ -6,6 +6,7 @@ Any resource can hold one, and a valid password often stands right beside the fa
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
 MASK = "***"
 
@@ -13,17 +14,13 @@ MASK = "***"
 # its password has a slash, a space or an `@`, so the password extends to the last `@`.
 _PAIR = r"[^\s/:]*+:(?!//).*"
 # The same string inside a message, unless it is a URL, whose scheme may have several parts as in `jdbc:mysql://`.
-_QUOTED_PAIR = r"""(?<=['"])[^\s/:'"]++:(?!(?:\w++:)*+//)[^\s'"]*"""
-_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_QUOTED_PAIR})(?=@)', re.DOTALL)
-# A URL's password, as opposed to its port. It may contain something that looks like a parameter, such as `;key=`.
-_URL_PASSWORD = re.compile(r"""(?<=://)([^\s/:]*+:)(?!\d++\W)[^\s/'"@]*+(?=@)""")
-_IMAGE_DIGEST = re.compile(r"@sha[0-9]+:")
-# A query parameter such as `password` or `access_token`, or an entry of a connection string such as
-# `host=db password=…`. Outside a query, `key=` is more often a label. Go writes the `&` in JSON as an escape.
-_SECRET_NAME = r"[\w.-]{0,30}?(?:pass|passwd|password|pwd|token|secret)"  # noqa: S105 - not a password
-_SECRET_PARAMETER = re.compile(
-    rf"((?:(?:[?&;]|\\u0026)[\w.-]{{0,30}}?(?:key|sig|signature)|(?:^|[?&;,\s\"']|\\u0026){_SECRET_NAME})(?: = |=))"
-    r"(?:'[^']*+'|\\?\"[^\"]*+\"(?!\w)|[^&\s\"']+)",  # a quote before a word opens the next string
+_PAIR_IN_MESSAGE = r"""(?<![^\s'"])[^\s/:'"]++:(?![\s'"]|(?:\w++:)*+//).*"""
+_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_PAIR_IN_MESSAGE})(?=@)', re.DOTALL)
+_IMAGE_DIGEST = re.compile(r"@sha(?:256|384|512):")
+# The name and the `=` of a secret in a query or a connection string, such as `?access_token=` or `Pwd =`. A `key=` on
+# its own is more often a label. In JSON or a repr, a tab is written as an escape.
+_SECRET_NAME = re.compile(
+    r"(?:(?:pass|pwd|token|secret|auth|credential)[\w.-]{0,30}+|(?<=[\w?&;.-])key|sig|signature)(?:\s|\\t)*+=",
     re.IGNORECASE,
 )
 # Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.
@@ -31,27 +28,44 @@ _CONTAINER = re.compile(
     r"""\{b?['"][^'"]*+['"]:|(?<![\w\]])(?<!must be in )(?<!one of )\[(?:b?['"]|[{\[])|(?<=\w)\(\w+=(?=.*['"])"""
 )
 # pydantic's errors quote their input with its middle cut out, so that neither a URL nor a dict can be recognized in it.
-_PYDANTIC_INPUT = re.compile(r"(?<=input_value=).*(?=, input_type=)")
+_PYDANTIC_INPUT = re.compile(r"(?<=input_value=).*")
 _CLOSING = {"{": "}", "[": "]", "(": ")"}
 _MESSAGE_CHARACTERS = 2000  # more than a problem shows
 
 
 def mask_credentials(text: str) -> str:
-    """Replace the credentials of any URL in a string with `MASK`."""
-    text = _URL_PASSWORD.sub(rf"\1{MASK}", text)
-    text = _SECRET_PARAMETER.sub(rf"\1{MASK}", text)  # next, because an `@` in `password=…` does not end a user name
+    """Replace the user and password before an `@` with `MASK`, and also everything after a name such as `password=`.
+
+    Nothing shows where such a parameter ends, because the separator of one format is part of a password in another.
+    """
+    name = _SECRET_NAME.search(text)
+    shown_until = len(text) if name is None else name.end()
+    parts = []
+    position = 0
+    for user_info in _find_user_info(text):
+        if user_info.start() >= shown_until:
+            break
+        parts.append(text[position : user_info.start()] + MASK)
+        position = user_info.end()
+    # If the name is before the `@`, then either of them may be part of a password, so all the rest is masked already.
+    if position < shown_until:
+        parts.append(text[position:shown_until] + ("" if name is None else MASK))
+    return "".join(parts)
+
+
+def _find_user_info(text: str) -> Iterator[re.Match[str]]:
     last_at = text.rfind("@")
     while last_at >= 0 and _IMAGE_DIGEST.match(text, last_at):
         last_at = text.rfind("@", 0, last_at)
-    if last_at >= 0:
-        # If the search ends at an `@`, then `.*` never fails, which keeps the time linear.
-        text = _USER_INFO.sub(MASK, text[: last_at + 1]) + text[last_at + 1 :]
-    return text
+    # If the search ends at an `@`, then `.*` never fails, which keeps the time linear.
+    return _USER_INFO.finditer(text, 0, last_at + 1)
 
 
 def mask_value(json_text: str) -> str:
     """Return what may be shown of a JSON value: `{...}` or `[...]` if it has members, or else the masked scalar."""
     opening = json_text.lstrip()[:1]
+    if opening == '"' and json_text.endswith('"'):
+        return mask_credentials(json_text[:-1]) + '"'
     if opening not in {"{", "["}:
         return mask_credentials(json_text)
     is_empty = json_text.lstrip()[1:].strip() == _CLOSING[opening]

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from informer._core.masking import MASK
 from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
@@ -36,11 +37,16 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if heads and problem.reason != SECRET_REASON and not heads.isdisjoint(_substrings(problem.reason)):
+        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, heads):
             return concealed(problem, problem.value, _QUOTES_A_SECRET)
         return problem
 
     return [*map(hidden, problems)]
+
+
+def _may_quote(reason: str, heads: set[str]) -> bool:
+    # A mask may have replaced the beginning of a secret such as `pa:ss@word`, and left its end.
+    return MASK in reason or not heads.isdisjoint(_substrings(reason))
 
 
 def _strings(value: Any) -> Iterator[str]:

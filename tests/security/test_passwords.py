@@ -4,6 +4,7 @@ import asyncio
 import base64
 import dataclasses
 import json
+import time
 from typing import Annotated, Any, NamedTuple
 
 import attrs
@@ -190,6 +191,7 @@ CASES = {
     "repr=False and a validator": Case(LOGIN, holding(QuotesItsSecret), NO_REASON),
     "truncated in a reason": Case({"password": PASSWORD * 200}, holding(QuotesARepr), NO_REASON),
     "escaped in a reason": Case({"password": f"{PASSWORD}\\'\""}, holding(QuotesARepr), NO_REASON),
+    "partly masked in a reason": Case({"password": f"pa:ss@{PASSWORD}"}, holding(QuotesARepr), NO_REASON),
     "decoded in a reason": Case(
         {"password": base64.b64encode(PASSWORD.encode()).decode()}, holding(QuotesItsBytes), NO_REASON
     ),
@@ -304,20 +306,20 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
         ("amqp://user:p/a s@s@host/path", "amqp://***@host/path"),
         ("https://token@host", "https://***@host"),
         ("user:pass@tcp(host)/shop", "***@tcp(host)/shop"),
-        ("https://host/?user=a&access_token=abc&x=1", "https://host/?user=a&access_token=***&x=1"),
+        ("https://host/?user=a&access_token=abc&x=1", "https://host/?user=a&access_token=***"),
         ("a://u:" + "p" * 500 + "@host", "a://***@host"),
         ("smtp://me@example.test:pass word@host", "smtp://***@host"),
         ("oci://user:pass@registry/web@sha256:12", "oci://***@registry/web@sha256:12"),
-        ("host=db password='a b' user=me", "host=db password=*** user=me"),
-        ("postgres://admin:Hunter2;key=x@db/shop", "postgres://***@db/shop"),
-        ("sqlserver://me:a@db;password=P@ssw0rd", "sqlserver://***@db;password=***"),
-        ("sqlserver://db:1433;password=P@ssw0rd", "sqlserver://db:1433;password=***"),
+        ("host=db password='a b' user=me", "host=db password=***"),
+        ("postgres://admin:Hunter2;key=x@db/shop", "postgres://***"),
+        ("sqlserver://me:a@db;password=P@ssw0rd", "sqlserver://***"),
+        ("sqlserver://db:1433;password=P@ssw0rd", "sqlserver://***"),
         ("Password=abc", "Password=***"),
-        ("host=db password = abc user=me", "host=db password = *** user=me"),
-        ('Server=db;Password="a b";Encrypt=true', "Server=db;Password=***;Encrypt=true"),
+        ("host=db password = abc user=me", "host=db password =***"),
+        ('Server=db;Password="a b";Encrypt=true', "Server=db;Password=***"),
         ("cache:6379,password=abc", "cache:6379,password=***"),
-        ("Server=tcp:db,1433;Password=P@ssw0rd", "Server=tcp:db,1433;Password=***"),
-        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "jdbc:mysql://db:3306/shop?password=***&a=b"),
+        ("Server=tcp:db,1433;Password=P@ssw0rd", "***"),
+        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "***"),
         *(
             (text, text)
             for text in ("key=value", "me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")
@@ -325,7 +327,7 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
     ],
 )
 def test_only_the_credentials_of_a_url_are_masked(value, shown):
-    """When a value has credentials, however malformed or long, they should be masked and the rest should stay."""
+    """When a value has credentials, however malformed or long, they should be masked and the text before them should stay."""
     assert Problem(("url",), json.dumps(value), "invalid").value == json.dumps(shown)
 
 
@@ -346,12 +348,40 @@ def test_connection_string_without_a_scheme_is_masked_in_a_reason(reason, shown)
     ("reason", "shown"),
     [
         ("cannot parse 'jdbc:mysql://me@example.test:a b@db'", "cannot parse 'jdbc:mysql://***@db'"),
-        ('must not contain "password=", got "password=abc"', 'must not contain "password=", got "password=***"'),
+        ('must not contain "password=", got "password=abc"', 'must not contain "password=***'),
     ],
 )
 def test_quotes_in_a_reason_do_not_hide_a_password_from_the_mask(reason, shown):
     """When a reason quotes a JDBC URL, or a parameter's name before its value, it should mask the whole password."""
     assert Problem(("dsn",), "", reason).reason == shown
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        *("password =$", "password= $", "password\t=\t$", "a=1\npassword=$", "(password=$)", "passphrase=$"),
+        *("Server=db;Pwd={a $};x=1", "Pwd={a;b}}$}", "Password=a $;x=1", "Pwd=a&$", "pwd=a'$", "pwd='a\\' $'"),
+        *("https://host/?auth=$", "api_key=$", "AWS_SECRET_ACCESS_KEY=$", "--" + "long-" * 10 + "password=$"),
+        *("amqp://me:$ a;key=$@host", "amqp://me:1;$;key=$@host", "me:$;pwd=$@host", "db:1;pwd=$@$"),
+        *("me:$@db", "me:a $@db", "me:a'$@db", "postgres://me:$@sha1:5432/shop"),
+    ],
+)
+def test_no_part_of_a_password_is_shown(template):
+    """When a password has any separator in it or around it, no value, reason or map key should show a part of it."""
+    text = template.replace("$", PASSWORD)
+    for reason in (f"cannot use {text}", f"cannot use {text!r}", f"cannot use {json.dumps(text)}"):
+        assert PASSWORD not in repr(Problem((text,), json.dumps(text), reason))
+
+
+@pytest.mark.parametrize(
+    "unit", ["pass", "pass ", " ", "\\t", "a:", " a:b", "'a:", "://", "://a:", "://a@/", "@sha256:", "a"]
+)
+def test_long_value_is_masked_in_linear_time(unit):
+    """When a value repeats a part of a pattern for a megabyte, masking should not take the hours of a quadratic search."""
+    text = f"password{unit * (1_000_000 // len(unit))}/@host"
+    started = time.process_time()
+    Problem((text,), json.dumps(text), text)
+    assert time.process_time() - started < 30
 
 
 @pytest.mark.parametrize(
