@@ -39,7 +39,7 @@ Schema: TypeAlias = Mapping[str, Any]
 INT_OR_STRING = "x-kubernetes-int-or-string"
 EMBEDDED = "x-kubernetes-embedded-resource"
 LIST_TYPE = "x-kubernetes-list-type"
-_PRESERVE = "x-kubernetes-preserve-unknown-fields"
+PRESERVE = "x-kubernetes-preserve-unknown-fields"
 _RULES = "x-kubernetes-validations"
 _MEMBERS = ("items", "additionalProperties")
 _TYPE_META = ("apiVersion", "kind", "metadata")
@@ -222,7 +222,7 @@ def version_schema(crd: Mapping[str, Any], version: str) -> Schema:
 
 def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
     """Yield the field paths at which a schema accepts any string or preserves unknown fields."""
-    if schema.get(_PRESERVE) or ("string" in types_of(schema) and not {"enum", "format", "pattern"} & schema.keys()):
+    if schema.get(PRESERVE) or ("string" in types_of(schema) and not {"enum", "format", "pattern"} & schema.keys()):
         yield path
     for name, part in schema.get("properties", {}).items():
         if path or name not in _TYPE_META:
@@ -372,7 +372,7 @@ def prune_and_default(value: Any, schema: Schema) -> None:
         for name in list(value):
             member = properties.get(name, others if isinstance(others, Mapping) else None)
             if member is None:
-                if not schema.get(_PRESERVE) and others is not True and name not in kept:
+                if not schema.get(PRESERVE) and others is not True and name not in kept:
                     del value[name]
             elif value[name] is None and not member.get("nullable"):
                 del value[name]

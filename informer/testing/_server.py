@@ -74,12 +74,15 @@ class FakeApiServer(FakeCluster):
     loop, as in `asyncio.run(server.stop())`. Functions that you give to the server, such as faults, run in its thread.
 
     The program under test talks to the server over HTTP. The test itself can read and change objects directly, with
-    the synchronous methods inherited from `FakeCluster`. Unlike a request, those accept metadata of the wrong type and
-    incomplete owner references.
+    the synchronous methods inherited from `FakeCluster`. Unlike a request, those accept unknown fields, metadata of the
+    wrong type and incomplete owner references.
 
     Unlike a real API server, it does not require namespaces to exist and does not fill in defaults. It treats a
     strategic merge patch, and a server-side apply to the `scale` subresource, as a JSON merge patch. There is no
     kubelet, so a pod never starts, and a deleted pod has no grace period.
+
+    A request's unknown fields are pruned or rejected as by a real server, but values are not validated against a
+    schema. The fields of a custom resource are known only if its CustomResourceDefinition is stored in the server.
 
     Args:
         resources: The resources to serve. Add more later with `add_resource`.
@@ -94,7 +97,7 @@ class FakeApiServer(FakeCluster):
             real server gives it, such as the phase Pending. The default is False, but becomes True on entering `with`.
         install_crds: Whether writing a CustomResourceDefinition makes the server serve its resource, and deleting it
             removes that resource. `CUSTOM_RESOURCE_DEFINITIONS` must be served. The default is False, but becomes True
-            on entering `with`. The CRD's schema is not enforced, and each version has separate objects.
+            on entering `with`. Each version has separate objects.
 
     Attributes:
         install_crds: The argument of that name. Assign True to enable it for later writes.

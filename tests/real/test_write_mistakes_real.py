@@ -1,4 +1,4 @@
-"""Writes that are outdated, rejected or ambiguous. Those that need no schema also run on the fake server."""
+"""Writes that are outdated, rejected or ambiguous. Most also run on the fake server, here or in the quick tests."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from informer import ApiError, Resource
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS, SECRETS
 from informer.testing import FakeApiServer
-from tests.controller.writes import ignored_fields
+from tests.controller.writes import guessed_keys, ignored_fields
 from tests.crds import crd
 from tests.models.reading import REQUIRED, make
 from tests.real.clusters import CRDS
@@ -19,7 +19,6 @@ from tests.sending import request
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 ROLES = Resource("rbac.authorization.k8s.io", "v1", "roles", kind="Role")
-POD_TEMPLATES = Resource("", "v1", "podtemplates", kind="PodTemplate")
 on_both_servers = pytest.mark.parametrize("context", ["real", "fake"], indirect=True)
 
 
@@ -33,7 +32,7 @@ async def context(request, core):
             yield context
     else:
         async with (
-            FakeApiServer([OWNERS, ROLES, SECRETS, CRDS], install_crds=True) as server,
+            FakeApiServer([OWNERS, ROLES, CONFIG_MAPS, SECRETS, CRDS], install_crds=True) as server,
             server.api_client() as api,
         ):
             server.create(OWNERS, {"metadata": {"name": "a"}, "spec": {}})
@@ -68,6 +67,7 @@ async def test_delete_with_a_version(context, resource, name):
     assert await context.get(resource, name)
 
 
+@on_both_servers
 @pytest.mark.parametrize("resource", [CONFIG_MAPS, SECRETS], ids=str)
 async def test_unknown_field_in_a_large_object(context, resource):
     """When an edit adds an unknown field, it should raise the same short error, whatever the object's size."""
@@ -127,24 +127,16 @@ async def test_built_in_kind_has_its_own_rule(context):
     await ignored_fields.check_metadata_of_a_deployment(context, DEPLOYMENTS)
 
 
-async def test_guessed_key_is_not_pruned(core, context):
-    """When the schema spells a key differently from the library's guess, each write should raise, unlike a dict's."""
-    spec = make("dataclass", host_pid=(bool, False))
-    widgets = await core.widgets()
-    await context.get(widgets, "none", model=make("dataclass", spec=(spec, REQUIRED)))  # makes its keys camelCase
-    template = {"spec": {"containers": [{"name": "c", "image": "none"}]}}
-    await context.create(POD_TEMPLATES, {"metadata": {"name": "t"}, "template": template | {"unknown": 1}})
-    guessed = {"template": {"spec": spec(host_pid=True)}}
-    replace = {"op": "replace", "path": "/template", "value": guessed["template"]}
-    for write in (
-        lambda: context.create(POD_TEMPLATES, {"metadata": {"name": "new"}} | guessed),
-        lambda: context.get_or_create(POD_TEMPLATES, {"metadata": {"name": "new"}} | guessed),
-        lambda: context.apply(POD_TEMPLATES, {"metadata": {"name": "t"}} | guessed),
-        lambda: context.patch_object(POD_TEMPLATES, "t", guessed),
-        lambda: context.json_patch(POD_TEMPLATES, "t", [replace]),
-    ):
-        with pytest.raises(ApiError, match=r"unknown field .*hostPid|hostPid: field not declared"):
-            await write()
+async def test_guessed_key_of_a_built_in_kind(core, context):
+    """When a built-in kind spells a key differently from the library's guess, each write should raise, unlike a dict's."""
+    await guessed_keys.check_built_in_kind(context, await core.widgets())
+
+
+async def test_guessed_key_of_a_custom_resource(core, context):
+    """When a CRD spells a key differently from the library's guess, each write should raise, unlike a dict's."""
+    resource = new_resource()
+    await core.install(crd(group=resource.group, schema=guessed_keys.SCHEMA), resource)
+    await guessed_keys.check_custom_resource(context, resource, await core.widgets())
 
 
 @on_both_servers

@@ -114,18 +114,18 @@ async def test_apply_replaces_a_map_with_a_list(http: Http):
 
 async def test_conflicts_list_leaf_fields_before_nested_fields(http: Http):
     """When a server-side apply has several conflicts, the error should list `.spec.nodeName` before the more deeply
-    nested `.spec.affinity.inner`, as a real server does.
+    nested `.spec.dnsConfig.searches`, as a real server does.
     """
     path = "/api/v1/namespaces/default/pods/p"
 
     def pod(value: str) -> dict[str, Any]:
-        spec = {"nodeName": value, "affinity": {"inner": value}}
+        spec = {"nodeName": value, "dnsConfig": {"searches": [value]}}
         return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
 
     await apply(http, pod("a"), path=path)
     _, refused = await apply(http, pod("b"), path=path, manager="other")
     fields = [cause["field"] for cause in refused["details"]["causes"]]
-    assert fields == [".spec.nodeName", ".spec.affinity.inner"]
+    assert fields == [".spec.nodeName", ".spec.dnsConfig.searches"]
 
 
 async def test_lists_of_built_in_kinds_are_merged_by_key(http: Http):

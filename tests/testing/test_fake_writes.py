@@ -199,8 +199,9 @@ async def test_put_of_a_pod_needs_no_resource_version(server: FakeApiServer, htt
     update.
     """
     server.create(PODS, {"metadata": {"name": "p"}})
-    status, body = await http("PUT", "/api/v1/namespaces/default/pods/p", {"metadata": {"name": "p"}, "spec": {"x": 1}})
-    assert (status, body["spec"]) == (200, {"x": 1})
+    spec = {"activeDeadlineSeconds": 1}
+    status, body = await http("PUT", "/api/v1/namespaces/default/pods/p", {"metadata": {"name": "p"}, "spec": spec})
+    assert (status, body["spec"]) == (200, spec)
 
 
 @pytest.mark.parametrize(

@@ -166,6 +166,17 @@ def invalid(resource: Resource, name: str, kind: str, faults: Sequence[Cause]) -
     return StatusError(422, "Invalid", message, details=details(resource, name, kind=kind, causes=causes))
 
 
+def undecodable(resource: Resource, kind: str, why: str) -> StatusError:
+    """400: the body of a POST or PUT does not fit the kind."""
+    return bad_request(f'{kind} in version "{resource.version}" cannot be handled as a {kind}: {why}')
+
+
+def invalid_patch(text: str) -> StatusError:
+    """422: the result of a patch does not fit the kind. The server names neither the kind nor the object."""
+    cause = {"reason": "FieldValueInvalid", "message": f"Invalid value: {text}", "field": "patch"}
+    return StatusError(422, "Invalid", f' "" is invalid: patch: {cause["message"]}', details={"causes": [cause]})
+
+
 def null_object(resource: Resource, name: str, kind: str, field: str) -> StatusError:
     """422: an apply removed the last field of `spec` or `status`. That leaves null, which the schema forbids."""
     text = f'"null": {field if field == "spec" else ""} in body must be of type object: "null"'

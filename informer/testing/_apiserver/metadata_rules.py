@@ -11,7 +11,6 @@ import msgspec
 from attrs import frozen
 
 from informer.testing._apiserver.api_errors import Cause
-from informer.testing._apiserver.encoding import METADATA_MEMBERS
 
 _MAX_ANNOTATIONS_BYTES: Final = 256 * 1024
 _STANDARD_FINALIZERS: Final = ("kubernetes", "orphan", "foregroundDeletion")
@@ -87,11 +86,9 @@ def type_error(meta: object) -> str:
 
 
 def apply_error(meta: Mapping[str, Any]) -> str:
-    """Like `type_error`, but for server-side apply, which also rejects unknown fields and duplicate list entries."""
+    """Like `type_error`, but for server-side apply, which also rejects duplicate list entries."""
     if error := type_error(meta):
         return error
-    if unknown := meta.keys() - METADATA_MEMBERS:
-        return f".metadata.{min(unknown)}: field not declared in schema"
     uids = [owner.get("uid") for owner in meta.get("ownerReferences") or ()]
     for name, keys in (("finalizers", meta.get("finalizers") or ()), ("ownerReferences", uids)):
         if len(set(keys)) < len(keys):
@@ -100,8 +97,8 @@ def apply_error(meta: Mapping[str, Any]) -> str:
 
 
 def decoded(meta: Mapping[str, Any]) -> dict[str, Any]:
-    """Normalize metadata as the server does: drop unknown fields, and turn null labels and annotations into ""."""
-    kept = {name: value for name, value in meta.items() if name in METADATA_MEMBERS}
+    """Normalize metadata as the server does: turn null labels and annotations into ""."""
+    kept = dict(meta)
     for name in ("labels", "annotations"):
         if isinstance(kept.get(name), dict):
             kept[name] = {key: "" if value is None else value for key, value in kept[name].items()}

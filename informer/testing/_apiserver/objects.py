@@ -16,8 +16,9 @@ from typing import Any, Final, Literal, TypeAlias
 from attrs import Factory, define, field, frozen
 
 from informer._codec.json_equality import json_equal
-from informer._core.resource import Resource
-from informer.testing._apiserver import api_errors, encoding, metadata_rules, patches
+from informer._core.resource import Resource, built_in_kind
+from informer.checks._crd_schema import Schema
+from informer.testing._apiserver import api_errors, encoding, metadata_rules, patches, schemas
 from informer.testing._apiserver.api_errors import Cause, StatusError
 from informer.testing._apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports
 from informer.testing._apiserver.differences import Differences
@@ -35,6 +36,7 @@ _EMPTY: Final[tuple[Any, ...]] = ("", [], {}, None)
 """The empty values that Go omits when it serializes metadata."""
 _COLLECTOR_FINALIZERS: Final = {"Orphan": "orphan", "Foreground": "foregroundDeletion"}
 _NAMESPACES: Final = ("", "v1", "namespaces")
+_CRDS: Final = ("apiextensions.k8s.io", "v1", "customresourcedefinitions")
 _NOT_SPEC: Final = ("kind", "apiVersion", "metadata", "status")
 _SERVER_SET: Final = (
     "name",
@@ -256,8 +258,18 @@ class Objects:
             new["metadata"]["managedFields"] = owners.entries()
         return self._replace(served, key, new, options)
 
-    def patch(self, served: Served, key: Key, patch: patches.Patch, options: WriteOptions) -> Stored:
-        """Patch an object. A `resourceVersion` in the patch is a precondition, as it is in a PUT."""
+    def patch(
+        self,
+        served: Served,
+        key: Key,
+        patch: patches.Patch,
+        options: WriteOptions,
+        decode: Callable[[Object], None] = lambda _patched: None,
+    ) -> Stored:
+        """Patch an object. A `resourceVersion` in the patch is a precondition, as it is in a PUT.
+
+        `decode` receives the patched object, and may change or reject it.
+        """
         before = served.get(key).copy()
         after = patches.patched(before, patch)
         if not options.direct and not metadata_rules.type_error(before.get("metadata")):
@@ -266,6 +278,7 @@ class Objects:
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
             if error := _decode_error(served, after):
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
+        decode(after)
         return self._update(served, key, after, options)
 
     def apply(
@@ -409,6 +422,15 @@ class Objects:
 
         return self.history.put(served.table, key, make)
 
+    def schema(self, served: Served) -> Schema:
+        """Return the schema that declares the fields of a resource."""
+        resource = served.resource
+        if built_in_kind(resource):
+            return schemas.of_built_in(resource)
+        crds = self.served.get(_CRDS)
+        crd = crds.table.objects.get(("", api_errors.group_resource(resource))) if crds else None
+        return schemas.of_custom_resource(resource, crd.tree if crd else {})
+
     def _is_terminating(self, namespace: str) -> bool:
         namespaces = self.served.get(_NAMESPACES)
         found = namespaces.table.objects.get(("", namespace)) if namespaces else None
@@ -539,8 +561,7 @@ class Objects:
             try:
                 served.built_in.decode(new)
             except DecodeError as error:
-                text = f'{served.kind} in version "{served.resource.version}" cannot be handled as a {served.kind}: {error}'
-                raise api_errors.bad_request(text) from None
+                raise api_errors.undecodable(served.resource, served.kind, str(error)) from None
 
     @staticmethod
     def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any, get_args
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, TypeAlias, get_args
 
 from attrs import define
 
@@ -15,9 +16,12 @@ from informer.testing._apiserver.encoding import decode, encode
 from informer.testing._apiserver.exchange import Exchange
 from informer.testing._apiserver.history import Key, Stored
 from informer.testing._apiserver.lists import list_page, selection
-from informer.testing._apiserver.objects import Objects, Propagation, Served, WriteOptions
+from informer.testing._apiserver.objects import Object, Objects, Propagation, Served, WriteOptions
 from informer.testing._apiserver.patches import Patch
 from informer.testing._apiserver.requests import RecordedRequest
+from informer.testing._apiserver.unknown_fields import FieldValidation
+
+_Write: TypeAlias = Callable[[RecordedRequest, Served, FieldValidation], tuple[int, bytes]]
 
 _PATCHES = ("application/json-patch+json", "application/merge-patch+json")
 _STRATEGIC = "application/strategic-merge-patch+json"
@@ -69,11 +73,11 @@ class Verbs:
             case "get":
                 await exchange.answer_json(200, served.get(key).whole)
             case "create" if not request.name:
-                await exchange.answer_json(201, self._create(request, served))
+                await self._write(exchange, served, self._create)
             case "update" if request.name:
-                await exchange.answer_json(*self._update(request, served))
+                await self._write(exchange, served, self._update)
             case "patch" if request.name:
-                await exchange.answer_json(*self._patch(request, served))
+                await self._write(exchange, served, self._patch)
             case "delete" if not request.subresource:
                 await exchange.answer_json(*self._delete(request, served))
             case "deletecollection":
@@ -81,12 +85,19 @@ class Verbs:
             case _:
                 raise api_errors.method_not_allowed()
 
-    def _create(self, request: RecordedRequest, served: Served) -> bytes:
-        obj = _object(request, served)
-        return self.objects.create(served, request.namespace, obj, _options(request)).whole
+    async def _write(self, exchange: Exchange, served: Served, verb: _Write) -> None:
+        fields = FieldValidation(served, self.objects.schema(served), exchange.request)
+        status, body = verb(exchange.request, served, fields)
+        await exchange.answer_json(status, body, headers=fields.headers)
 
-    def _update(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
+    def _create(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
+        obj = _object(request, served)
+        fields.decode_body(obj)
+        return 201, self.objects.create(served, request.namespace, obj, _options(request)).whole
+
+    def _update(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
         obj, key = _object(request, served), (request.namespace, request.name)
+        fields.decode_body(obj)
         self.objects.check_key(key, obj.get("metadata") or {})
         if key not in served.table.objects and served.built_in and served.built_in.put_creates:
             return 201, self.objects.create_by_put(served, key, obj, _options(request)).whole
@@ -97,18 +108,19 @@ class Verbs:
             raise api_errors.invalid(served.resource, request.name, served.resource.plural, [fault])
         return 200, self.objects.update(served, key, obj, _options(request)).whole
 
-    def _patch(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
+    def _patch(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
         if _content_type(request) == _APPLY:
-            return self._apply(request, served)
+            return self._apply(request, served, fields)
         patch, key = _patch_of(request, served), (request.namespace, request.name)
         options = _options(request)
         before = served.get(key)
-        after = self.objects.patch(served, key, patch, options)
-        if _content_type(request) == _STRATEGIC:
+        strategic = _content_type(request) == _STRATEGIC
+        after = self.objects.patch(served, key, patch, options, partial(fields.decode_patched, strategic=strategic))
+        if strategic:
             self.objects.differences.check_strategic_patch(served.kind, before.tree, patch)
         return 200, after.whole
 
-    def _apply(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
+    def _apply(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
         if not request.query.get("fieldManager"):
             raise api_errors.invalid_option("patch", "fieldManager", "Required value", "is required for apply patch")
         key = (request.namespace, request.name)
@@ -124,6 +136,7 @@ class Verbs:
             )
         if error := metadata_rules.apply_error(config.get("metadata") or {}):
             raise StatusError(500, "", f"failed to create typed patch object: {error}")
+        fields.decode_applied(config)
         created, stored = self.objects.apply(served, key, config, _options(request), force=request._flag("force"))
         return (201 if created else 200), stored.whole
 
@@ -229,7 +242,7 @@ def _json(body: bytes, problem: str) -> Any:
         raise api_errors.bad_request(f"{problem}: {error}") from None
 
 
-def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
+def _object(request: RecordedRequest, served: Served) -> Object:
     problem = f"the object provided is unrecognized (must be of type {served.kind})"
     obj = _json(request.body, f"{problem}: couldn't get version/kind; json parse error")
     if not isinstance(obj, dict):

@@ -19,6 +19,7 @@ from tests.controller.writes.concurrent_edits import INITIAL, ConcurrentEdits, s
 from tests.controller.writes.stepping import before_writes, is_write, touch
 from tests.controller.writes.test_instances import WEB, create
 from tests.controller.writes.test_no_write_is_lost import DEPLOYMENTS, holding_events
+from tests.crds import GADGETS
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled, reconciled_status, run
 
@@ -34,6 +35,12 @@ def edit(server, name: str = "a", resource=WEBSITES, **patch: Any) -> None:
 def create_deployment(server, **spec: Any) -> None:
     server.add_resource(DEPLOYMENTS)
     server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "shop"}, "spec": spec})
+    create(server, INITIAL)
+
+
+def create_gadget(server) -> None:
+    server.add_resource(GADGETS)
+    server.create(GADGETS, {"metadata": {"name": "d", "namespace": "shop"}, "spec": {}, "status": INITIAL})
     create(server, INITIAL)
 
 
@@ -89,50 +96,47 @@ async def test_webhook_annotation_causes_no_optimistic_concurrency_conflict(serv
 @pytest.mark.parametrize("cached", [True, False])
 async def test_status_from_a_stale_read_writes_only_the_edited_field(server, cached):
     """When one field of a stale, typed status is changed and the whole status is sent, only that field should change."""
-    create_deployment(server)
-    edit(server, "d", DEPLOYMENTS, status=INITIAL)
+    create_gadget(server)
 
     async def act(_, context):
-        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
-        edit(server, "d", DEPLOYMENTS, status={"size": 10})
+        status = (await context.get(GADGETS, "d", model=Site)).status
+        edit(server, "d", GADGETS, status={"size": 10})
         await asyncio.sleep(1)
         for status.weight in (2, 3):
-            await context.patch_object(DEPLOYMENTS, "d", {"status": status}, subresource="status")
+            await context.patch_object(GADGETS, "d", {"status": status}, subresource="status")
 
-    await run(server, Site, act, {DEPLOYMENTS: Site} if cached else None)
-    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 10, "weight": 3}
+    await run(server, Site, act, {GADGETS: Site} if cached else None)
+    assert server.objects(GADGETS)[0]["status"] == INITIAL | {"size": 10, "weight": 3}
 
 
 async def test_status_patch_of_an_uncached_object_keeps_a_new_condition(server):
-    """When a reconcile reads an uncached Deployment into an attrs class and sends an edited copy of its status as a
+    """When a reconcile reads an uncached Gadget into an attrs class and sends an edited copy of its status as a
     patch, a condition that another client added in between should be kept.
     """
-    create_deployment(server)
-    edit(server, "d", DEPLOYMENTS, status=INITIAL)
+    create_gadget(server)
 
     async def act(_, context):
-        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
-        edit(server, "d", DEPLOYMENTS, status={"conditions": [{"type": "Other"}]})
-        await context.patch_object(DEPLOYMENTS, "d", {"status": evolve(status, size=2)}, subresource="status")
+        status = (await context.get(GADGETS, "d", model=Site)).status
+        edit(server, "d", GADGETS, status={"conditions": [{"type": "Other"}]})
+        await context.patch_object(GADGETS, "d", {"status": evolve(status, size=2)}, subresource="status")
 
     await run(server, Site, act)
-    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
+    assert server.objects(GADGETS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
 
 
 async def test_reading_and_patching_a_typed_status_needs_no_list_permission(server):
-    """When a reconcile gets a Deployment in an unwatched namespace and patches its status with a typed object, neither
-    call should depend on listing Deployments there, because RBAC may not allow that.
+    """When a reconcile gets a Gadget in an unwatched namespace and patches its status with a typed object, neither
+    call should depend on listing Gadgets there, because RBAC may not allow that.
     """
-    create_deployment(server)
-    edit(server, "d", DEPLOYMENTS, status=INITIAL)
-    server.forbid(DEPLOYMENTS, "list", namespace="shop")
+    create_gadget(server)
+    server.forbid(GADGETS, "list", namespace="shop")
 
     async def act(_, context):
-        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
-        await context.patch_object(DEPLOYMENTS, "d", {"status": evolve(status, size=2)}, subresource="status")
+        status = (await context.get(GADGETS, "d", model=Site)).status
+        await context.patch_object(GADGETS, "d", {"status": evolve(status, size=2)}, subresource="status")
 
-    await once(server, act, lambda manager, _: manager.factory.informer(DEPLOYMENTS, namespace="ops"))
-    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2}
+    await once(server, act, lambda manager, _: manager.factory.informer(GADGETS, namespace="ops"))
+    assert server.objects(GADGETS)[0]["status"] == INITIAL | {"size": 2}
 
 
 async def test_writing_the_original_status_undoes_a_patch_still_in_flight(server):

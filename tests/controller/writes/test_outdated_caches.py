@@ -79,23 +79,23 @@ async def test_noop_is_skipped_once_the_cache_has_the_cordon(server):
 async def test_patch_that_sets_back_what_get_has_shown_is_sent(server, resource, in_same_reconcile):
     """When `Context.get` has shown a value that the cache lacks, a patch back to the cached value should be sent."""
     name, namespace = ("a", "shop") if resource is WEBSITES else ("n", None)
-    server.patch(resource, name, {"spec": {"paused": False}}, namespace=namespace)
+    server.patch(resource, name, {"spec": {"unschedulable": False}}, namespace=namespace)
 
     async def read(context):
         with server.drop_events():
-            server.patch(resource, name, {"spec": {"paused": True}}, namespace=namespace)
-        assert (await context.get(resource, name))["spec"]["paused"]
+            server.patch(resource, name, {"spec": {"unschedulable": True}}, namespace=namespace)
+        assert (await context.get(resource, name))["spec"]["unschedulable"]
 
     async def resume(context):
         if in_same_reconcile:
             await read(context)
-        await context.patch_object(resource, name, {"spec": {"paused": False}})
+        await context.patch_object(resource, name, {"spec": {"unschedulable": False}})
 
     async with stepping(server, owning(NODES)) as step:
         if not in_same_reconcile:
             await step(read)
         await step(resume)
-    assert server.get(resource, name, namespace=namespace)["spec"]["paused"] is False
+    assert server.get(resource, name, namespace=namespace)["spec"]["unschedulable"] is False
 
 
 @pytest.mark.parametrize("verb", ["apply", "get_or_create"])

@@ -11,10 +11,13 @@ import pytest
 
 from informer import ApiError
 from informer._codec.raw_json import MAX_DEPTH
+from informer.resources import CUSTOM_RESOURCE_DEFINITIONS
 from informer.testing import match
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
+from tests.controller.writes import guessed_keys
 from tests.controller.writes.stepping import is_write, stepping
 from tests.controller.writes.test_instances import create
+from tests.crds import GADGETS, crd, knows_built_in_fields
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import run, written_back
@@ -98,6 +101,23 @@ async def test_guessed_key_is_validated_strictly(server, verb, spec, validation)
     create(server, {})
     await run(server, make("attrs", kind=(str, "")), lambda _, context: WRITES[verb](context, spec))
     assert [request.query.get("fieldValidation") for request in server.requests if is_write(request)] == [validation]
+
+
+@knows_built_in_fields
+async def test_guessed_key_of_a_built_in_kind(server):
+    """When a built-in kind spells a key differently from the library's guess, each write should raise, unlike a dict's."""
+    create(server, {})
+    server.add_resource(guessed_keys.POD_TEMPLATES)
+    await once(server, lambda _, context: guessed_keys.check_built_in_kind(context, WEBSITES))
+
+
+async def test_guessed_key_of_a_custom_resource(server):
+    """When a CRD spells a key differently from the library's guess, each write should raise, unlike a dict's."""
+    create(server, {})
+    server.add_resource(GADGETS)
+    server.add_resource(CUSTOM_RESOURCE_DEFINITIONS)
+    server.create(CUSTOM_RESOURCE_DEFINITIONS, crd(schema=guessed_keys.SCHEMA))
+    await once(server, lambda _, context: guessed_keys.check_custom_resource(context, GADGETS, WEBSITES))
 
 
 # ---------------------------------------------------------------------- responses

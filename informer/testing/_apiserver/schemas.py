@@ -1,0 +1,65 @@
+"""Which fields a kind has, as a structural schema.
+
+A custom resource has the schema of its stored CRD. A built-in kind has the fields of its class in kubernetes-asyncio,
+which is generated from the API server's OpenAPI document.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, Final, get_args, get_origin
+
+from informer._core.resource import Resource, built_in_kind
+from informer._models.classes import describe, is_generated
+from informer.checks._crd_schema import PRESERVE, Schema, version_schema
+from informer.testing._apiserver.encoding import METADATA_MEMBERS
+
+ANYTHING: Final[Schema] = {PRESERVE: True}
+
+_OWNER_MEMBERS: Final = ("apiVersion", "kind", "name", "uid", "controller", "blockOwnerDeletion")
+_OWNERS: Final = {"items": {"properties": dict.fromkeys(_OWNER_MEMBERS, ANYTHING)}}
+_METADATA: Final = {"properties": dict.fromkeys(METADATA_MEMBERS, ANYTHING) | {"ownerReferences": _OWNERS}}
+OBJECT_MEMBERS: Final[Mapping[str, Schema]] = {"apiVersion": ANYTHING, "kind": ANYTHING, "metadata": _METADATA}
+"""The fields that every object has, whatever its schema says about them."""
+
+_IMITATED_RELEASE: Final = 34
+"""The minor version of Kubernetes that the fake imitates, and the major version of the matching kubernetes-asyncio."""
+
+
+def of_custom_resource(resource: Resource, crd: Mapping[str, Any]) -> Schema:
+    """Return the schema that a CRD has for a resource's version. Without one, every field is allowed."""
+    return version_schema(crd, resource.version) or ANYTHING
+
+
+@cache
+def of_built_in(resource: Resource) -> Schema:
+    """Return the schema of a built-in kind. If kubernetes-asyncio does not describe it, every field is allowed."""
+    import kubernetes_asyncio.client  # noqa: PLC0415  # slow import: 0.3 s, 72 MB
+
+    if int(kubernetes_asyncio.__version__.partition(".")[0]) < _IMITATED_RELEASE:
+        return ANYTHING  # its classes lack the newer fields, so valid objects would be rejected
+    name = resource.version.capitalize() + built_in_kind(resource)
+    # The name starts with the group if two groups have that kind, as in `CoreV1Event` and `EventsV1Event`.
+    group = (resource.group.partition(".")[0] or "core").capitalize()
+    classes = kubernetes_asyncio.client.models
+    return _of_type(getattr(classes, group + name, None) or getattr(classes, name, None), {})
+
+
+def _of_type(hint: Any, seen: dict[type, Schema]) -> Schema:
+    """Convert a client's class, or the hint of one of its attributes. `seen` ends the recursion in a CRD's own schema."""
+    if hint in seen:
+        return seen[hint]
+    if is_generated(hint):
+        properties: dict[str, Schema] = {}
+        seen[hint] = {"type": "object", "properties": properties}
+        properties |= {one.key: _of_type(one.hint, seen) for one in describe(hint, {}).attributes}
+        return seen[hint]
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is list:
+        return {"type": "array", "items": _of_type(arguments[0], seen)}
+    if origin is dict:
+        return {"type": "object", "additionalProperties": _of_type(arguments[1], seen)}
+    if type(None) in arguments:
+        return _of_type(arguments[0], seen)
+    return ANYTHING
