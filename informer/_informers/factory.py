@@ -371,6 +371,7 @@ class InformerFactory:
         )
         informer = self._make(selection, reading)
         informer._decode = given_decode
+        informer._keeps_managed_fields = managed_fields
         if selection.widened() != selection:
             informer._unselected = partial(self._unselected, selection.widened(), reading)
         informer._start_in(self._lifetime)

@@ -136,6 +136,7 @@ class SharedInformer(Generic[T]):
         self._stored = self._lister = Lister(self.resource, self._caches, self._origin.namespace, self._group)
         self._reader: Reader[T] | None = None
         self._decode: object = None  # the `decode` argument of `InformerFactory.informer`
+        self._keeps_managed_fields = True  # its `managed_fields` argument
         self._queue_type: type[DeltaQueue[T]] = DeltaQueue
 
     def __repr__(self) -> str:

@@ -85,6 +85,12 @@ class ObservedState:
             return False
         return any(informer._decode is not None for informer in self._writer.informers_of(resource))
 
+    def may_lack_managed_fields(self, resource: Resource, state: KubeObject) -> bool:
+        """Return whether an informer may have removed `managedFields` from a state."""
+        if self.may_be_decoded(resource, state):
+            return True
+        return not all(informer._keeps_managed_fields for informer in self._writer.informers_of(resource))
+
     def is_whole(self, resource: Resource, state: KubeObject | QuarantinedObject) -> bool:
         """Return whether a field that is missing from a state is also missing on the server."""
         return not (is_partial(state) or self.may_be_decoded(resource, state))

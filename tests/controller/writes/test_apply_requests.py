@@ -268,7 +268,7 @@ async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
         async with stepping(server) as other_shard:
             await other_shard(applying(CHANGED, owned=False))
         assert await step.sends(applying(CHANGED, owned=False)) == ""
-        assert await step.sends(applying(owned=False)) == "apply"
+        assert await step.sends(applying(owned=False)) == "apply!"
 
 
 async def test_proven_noop_needs_no_second_read(server):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
 
 import pytest
@@ -25,7 +24,7 @@ from tests.controller.operating import (
     reference,
     website,
 )
-from tests.controller.writes.stepping import FORBIDDEN, before_writes, stepping, touch
+from tests.controller.writes.stepping import FORBIDDEN, before_writes, stepping
 
 every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 NAME_ONLY = {"metadata": {"name": "c"}}
@@ -171,42 +170,6 @@ async def test_change_of_a_common_value_takes_no_other_field(server, key):
     assert stored(server) == before
 
 
-@pytest.mark.parametrize("conflicts", range(8))
-async def test_change_of_a_common_value_never_overwrites_a_concurrent_edit(server, conflicts):
-    """When a user edits a common key of a busy object just before any of the attempts, the user's value should stay."""
-    server.create(CONFIG_MAPS, THEIRS)
-    await restarted(server, owning(), sharing(version="1"))
-    await for_sibling(server, sharing(version="1"))
-    server.delete(WEBSITES, "b", namespace="shop")
-    writes = itertools.count()
-
-    def interfere():
-        if next(writes) < conflicts:
-            touch(server)
-        else:
-            edit(server, version="theirs")
-
-    before_writes(server, interfere, times=conflicts + 1, name="c")
-    with pytest.raises(ValueError, match="may only add fields"):
-        await restarted(server, owning(), sharing(version="2"))
-    assert stored(server)["data"]["version"] == "theirs"
-
-
-async def test_common_value_does_not_permit_overwriting_an_owner_reference(server, site):
-    """When a user has changed an owner reference that a shared apply sets, it should raise and keep that change."""
-    server.create(CONFIG_MAPS, THEIRS)
-    other = server.create(CONFIG_MAPS, config_map("other", namespace="shop"))
-    body = config_map(ownerReferences=[reference(site), reference(other)]) | {"data": {"version": "1"}}
-    await restarted(server, owning(), applying(body, shared=True, adopt=True))
-    await for_sibling(server, sharing(version="1"))
-    server.delete(WEBSITES, "b", namespace="shop")
-    edited = [reference(site), reference(other, blockOwnerDeletion=True)]
-    server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": edited}}, namespace="shop")
-    with pytest.raises(ValueError, match="may only add fields"):
-        await restarted(server, owning(), applying(body, shared=True))
-    assert stored(server)["metadata"]["ownerReferences"] == edited
-
-
 async def test_shared_apply_takes_no_field_that_the_cache_has_not_seen(server):
     """When a stale cache shows only our fields in a user's object, a shared apply should keep the user's new key."""
     server.create(CONFIG_MAPS, {"metadata": THEIRS["metadata"]})
@@ -301,6 +264,29 @@ async def test_each_parent_of_a_shared_object_costs_one_request(server, cache):
         await asyncio.sleep(10)
     assert len(stored(server)["data"]) == 40
     assert 40 < len([one for one in server.requests if one.name == "c"]) <= 48
+
+
+async def test_parents_that_need_force_do_not_conflict_with_each_other(server):
+    """When 40 parents restore their keys in one ConfigMap at once, each should need three requests and no retry."""
+    for number in range(39):
+        server.create(WEBSITES, website(f"w{number}"))
+
+    async def reconcile(obj, context):
+        await sharing(**{obj.name: "1"})(context)
+
+    async def slowly(_exchange, proceed):
+        await asyncio.sleep(0.01)
+        await proceed()
+
+    async with operating(server, reconcile, owning(), workers=8):
+        await asyncio.sleep(10)
+    data = stored(server)["data"]
+    edit(server, **dict.fromkeys(data, "edited"))
+    server.faults.add(match(name="c"), slowly, times=None)
+    server.requests.clear()
+    async with operating(server, reconcile, owning(), workers=8):
+        await asyncio.sleep(10)
+    assert (stored(server)["data"], len([one for one in server.requests if one.name == "c"])) == (data, 120)
 
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)

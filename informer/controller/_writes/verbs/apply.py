@@ -7,13 +7,15 @@
 - After 409 Conflict, `recover` fetches the live object, and the checks are repeated with that object as the base.
 - `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 
-If the apply sets an owner, has `take_fields_of` or has only a remembered base, it carries the base's resourceVersion as a
-precondition (see `plan`). A stale base is then harmless, because the server rejects the write.
+If the apply claims the object or has `take_fields_of`, it carries the base's resourceVersion as a precondition (see
+`plan`). So does a shared apply once it needs force. A stale base is then harmless, because the server rejects the write.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from msgspec.structs import replace
@@ -34,16 +36,16 @@ from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.record.fights import WriteFight
 from informer.controller._writes.record.history import WriteId, WriteRecord
 from informer.controller._writes.send.request import Request
+from informer.controller._writes.send.results import object_id
 from informer.controller._writes.verb import Attempt, Verb, is_another_object
 from informer.controller._writes.verbs.apply_errors import explain_rejection
 from informer.controller._writes.verbs.apply_request import applied_body, apply_request
 from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMode
 
 _ATTEMPTS_WITH_PRECONDITION = 5
-"""If the object changes before each of these attempts, the apply drops its resourceVersion precondition.
+"""If the object changes before each of these attempts, the apply may drop its resourceVersion precondition.
 
-It then relies on the read just before it, and on live reads of the owners. An apply always keeps its precondition if
-it creates the object, is made by a finalizer, or forces a change of common fields in someone else's object.
+It then relies on the read just before it, and on live reads of the owners. `Apply._may_drop_precondition` has the rule.
 """
 
 
@@ -77,6 +79,12 @@ class Apply(Verb):
         return await self.reconcile.read(self.resource, self.key, by_patch=True)
 
     # ------------------------------------------------------------------ planning
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Let the shared applies to one object take turns, because they would make each other's preconditions fail."""
+        if not self._spec.shared:
+            return super().turn()
+        return self.reconcile.writer.edit_locks.setdefault(object_id(self.resource, self.key), asyncio.Lock())
 
     async def choose_base(self) -> KubeObject | None:
         """Return the state to check ownership against, or None if the object is assumed not to exist.
@@ -179,14 +187,22 @@ class Apply(Verb):
             attempt.has_precondition = False
         elif attempt.base is None:
             attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
-        elif self._spec.mode is OwnershipMode.UNOWNED and not self._spec.take_from:
-            # The uid identifies the object that was checked, and no owner is set. But no watch updates a remembered base.
+        elif self._spec.mode is OwnershipMode.UNOWNED and self._spec.shared:
+            # Without force it only adds fields, and many parents do so at once. But no watch updates a remembered base.
             last = self._last_record()
             attempt.has_precondition = last is not None and attempt.base is last.uncached
-        elif self.reconcile.finalizing:
-            attempt.has_precondition = True  # the owner is terminating, so a live read of it would drop its reference
         else:
-            attempt.has_precondition = attempt.retries < _ATTEMPTS_WITH_PRECONDITION
+            attempt.has_precondition = not self._may_drop_precondition(attempt)
+
+    def _may_drop_precondition(self, attempt: Attempt) -> bool:
+        """Return whether the object is too busy for a precondition, and no concurrent write can make it someone else's."""
+        if attempt.retries < _ATTEMPTS_WITH_PRECONDITION or attempt.before is None:
+            return False
+        if self.reconcile.finalizing:
+            return False  # the owner is terminating, so a live read of it would drop its reference
+        if self._spec.adopt or self._spec.shared:
+            return True  # `check_lists` adds the precondition again if a shared apply needs force
+        return provenance.is_reconciled_or_its_child(self.reconcile, attempt.before)
 
     # ------------------------------------------------------------------ stage 2: detect a no-op
 
@@ -312,13 +328,11 @@ class Apply(Verb):
             return False
         if not self._spec.shared:
             return True  # `check_ownership` has accepted the object, or the body has no field
-        if self._has_met_field_conflict:
-            if base.resource_version == self._common_change_version:
-                return True
-            return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
-        # The base may be stale. If anyone else's fields may be at stake, the server must first report the conflict.
-        is_only_contributor = provenance.contributors(self.reconcile, base) <= {self._spec.manager}
-        return is_only_contributor and provenance.has_lasting_evidence(self.reconcile, base)
+        if not self._has_met_field_conflict:
+            return False  # the base may be stale, so the server must first report whose fields are at stake
+        if base.resource_version == self._common_change_version:
+            return True
+        return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
 
     def _restores_fields(self, live: KubeObject) -> bool:
         """Return whether this repeats our last apply, and has lost no field that was another client's all along."""
@@ -354,9 +368,7 @@ class Apply(Verb):
             attempt.depend_on(stored)
         elif self._has_met_field_conflict:
             await self._require_kept(attempt.before, self._at_risk_in_shared_object(attempt.before))
-            is_common_change = attempt.before.resource_version == self._common_change_version
-            if is_common_change or attempt.retries < _ATTEMPTS_WITH_PRECONDITION:
-                attempt.depend_on(attempt.before)
+            attempt.depend_on(attempt.before)
 
     def _is_another_managers(self, entry: managed_fields.Entry) -> bool:
         """Count our own edits too, because an edit that adds one item becomes the owner of everyone's items."""
@@ -396,13 +408,29 @@ class Apply(Verb):
     # ------------------------------------------------------------------ stage 4: send
 
     async def prepare(self, attempt: Attempt) -> None:
-        """Preserve the marker before a release, or take over the fields of `take_fields_of`."""
+        """Wait for a new object to age, preserve the marker before a release, or take over fields (`take_fields_of`)."""
         if attempt.before is None:
             return
         base = attempt.before
+        if await self._would_look_like_creation(base):
+            await asyncio.sleep(1)
         if self._may_release_marker(base):
             base = await provenance.preserve_marker(self.reconcile, self.resource, base, self._spec.manager)
         attempt.base = await self._migration.take(base)  # the apply must match the resulting resourceVersion
+
+    async def _would_look_like_creation(self, base: KubeObject) -> bool:
+        """Return whether a contribution would be the first field of an existing object, in the second of its creation.
+
+        The server records times to the second, so `_must_mark` would take that object for one that we have created.
+        """
+        if self._spec.mode is not OwnershipMode.CONTRIBUTION or managed_fields.entries(base):
+            return False
+        if provenance.is_default_account(self.resource, base):
+            return False
+        if self.reconcile.observed.may_lack_managed_fields(self.resource, base):
+            return False  # every object looks empty, so every apply would need a dry run
+        result = await self._dry_run_with_force(base)
+        return result is not None and self._must_mark(result)
 
     async def request(self, attempt: Attempt) -> Request:
         """Return the server-side apply."""

@@ -1,0 +1,341 @@
+"""Another client writes at the worst moment. `tests/real/test_races_real.py` runs the same tests on a real server.
+
+A change that is made just before a request is one that no cache can have seen, so these tests cover lagging caches too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, nullcontext
+from typing import Any
+from unittest import mock
+
+import pytest
+import pytest_asyncio
+
+from informer import ApiError, Resource
+from informer._client.http import single_request
+from informer.controller import Context
+from tests.controller.managing import managing
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
+from tests.controller.writes.judge import MERGE
+from tests.sending import request
+
+ACCOUNTS = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
+Action = Callable[[], Awaitable[Any]]
+
+every_attempt = pytest.mark.parametrize("conflicts", range(8))
+
+
+class Scene:
+    """One namespace with the parents `a` and `b`, a user, and any number of operator processes."""
+
+    def __init__(self, api: Any, parents: Resource, namespace: str) -> None:
+        self.api, self.parents, self.namespace = api, parents, namespace
+
+    async def create_parents(self) -> Scene:
+        for name in "ab":
+            await self.create(self.parents, name, spec={"items": ["first", "second"]})
+        return self
+
+    # ------------------------------------------------------------------ the user
+
+    async def _send(self, method: str, resource: Resource, name: str | None, **options: Any) -> Any:
+        path = resource.path(self.namespace, name)
+        return json.loads(await request(self.api, method, path, query={"fieldManager": "user"}, timeout=60, **options))
+
+    async def create(self, resource: Resource, name: str = "c", **content: Any) -> Any:
+        body = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {"name": name}, **content}
+        return await self._send("POST", resource, None, body=body)
+
+    async def get(self, resource: Resource, name: str = "c") -> Any:
+        return await self._send("GET", resource, name)
+
+    async def patch(self, resource: Resource, name: str = "c", **content: Any) -> Any:
+        return await self._send("PATCH", resource, name, body=content, content_type=MERGE)
+
+    async def delete(self, resource: Resource, name: str = "c") -> Any:
+        return await self._send("DELETE", resource, name)
+
+    async def touch(self, resource: Resource) -> None:
+        """Change an object in a field that the operator does not write."""
+        version = (await self.get(resource))["metadata"]["resourceVersion"]
+        await self.patch(resource, metadata={"annotations": {"touched": version}})
+
+    @contextmanager
+    def before_writes(self, *actions: Action) -> Iterator[None]:
+        """Run one action before each of the operator's next writes. All of them must be reached."""
+        waiting = list(actions)
+        is_acting = False
+
+        async def send(api: Any, method: str, path: str, **options: Any) -> bytes:
+            nonlocal is_acting
+            is_write = method == "PATCH" and "dryRun" not in options["query"]
+            if is_write and waiting and not is_acting:
+                is_acting = True
+                await waiting.pop(0)()
+                is_acting = False
+            return await request(api, method, path, **options)
+
+        with mock.patch.object(single_request, "request", send):
+            yield
+        assert not waiting
+
+    def after_conflicts(self, resource: Resource, conflicts: int, action: Action) -> Any:
+        """Change the object harmlessly before a number of writes, and run an action before the next one."""
+        return self.before_writes(*[lambda: self.touch(resource)] * conflicts, action)
+
+    # ------------------------------------------------------------------ the operator
+
+    @asynccontextmanager
+    async def reconciling(self, parent: str, *cached: Resource) -> AsyncIterator[Context]:
+        """Start an operator, and yield the context of a reconcile that lasts as long as the block."""
+        contexts: asyncio.Queue[Context] = asyncio.Queue()
+        ended = asyncio.Event()
+
+        async def reconcile(obj: Any, context: Context) -> None:
+            if obj.name == parent:
+                contexts.put_nowait(context)
+                await ended.wait()
+
+        async with managing(nullcontext(self.api)) as manager:
+            parents, *children = (
+                manager.factory.informer(one, namespace=self.namespace) for one in (self.parents, *cached)
+            )
+            manager.controller(parents, reconcile, workers=2).owns(*children)
+            try:
+                yield await asyncio.wait_for(contexts.get(), 60)
+            finally:
+                ended.set()
+
+    async def apply(self, parent: str, resource: Resource, body: Any, **options: Any) -> None:
+        """Apply an object in an operator process of its own."""
+        async with self.reconciling(parent) as context:
+            await context.apply(resource, body, **options)
+
+
+@pytest_asyncio.fixture
+async def scene(server) -> AsyncIterator[Scene]:
+    server.add_resource(ACCOUNTS)
+    async with server.api_client() as api:
+        yield await Scene(api, WEBSITES, "shop").create_parents()
+
+
+def with_data(**data: str) -> dict[str, Any]:
+    return {"metadata": {"name": "c"}, "data": data}
+
+
+def pull_secrets(*names: str) -> list[dict[str, str]]:
+    return [{"name": name} for name in names]
+
+
+def account(*secrets: str, **labels: str) -> dict[str, Any]:
+    return {"metadata": {"name": "c", "labels": labels}, "imagePullSecrets": pull_secrets(*secrets)}
+
+
+# ---------------------------------------------------------------------- shared applies
+
+
+@every_attempt
+async def test_restore_keeps_a_new_item(scene: Scene, conflicts: int) -> None:
+    """When a user adds an item to an atomic list just before any attempt to restore a shared field, it should stay."""
+    body = account("mine", mine="1")
+    both = pull_secrets("mine", "theirs")
+    await scene.create(ACCOUNTS, automountServiceAccountToken=False)
+    async with scene.reconciling("a", ACCOUNTS) as context:
+        await context.apply(ACCOUNTS, body, shared=True)
+        await scene.patch(ACCOUNTS, metadata={"labels": {"mine": "edited"}})
+        await asyncio.sleep(0.2)  # for the cache
+        with (
+            scene.after_conflicts(ACCOUNTS, conflicts, lambda: scene.patch(ACCOUNTS, imagePullSecrets=both)),
+            pytest.raises(ValueError, match="owns as a whole"),
+        ):
+            await context.apply(ACCOUNTS, body, shared=True)
+    assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == both
+
+
+async def test_only_contributor_keeps_a_new_list(scene: Scene) -> None:
+    """When a second parent sets an atomic list that the first parent's cache has not seen, the first should raise."""
+    await scene.apply("a", ACCOUNTS, {"metadata": {"name": "c", "labels": {"a": "1"}}}, shared=True)
+    async with scene.reconciling("a", ACCOUNTS) as context:
+        with (
+            scene.before_writes(lambda: scene.apply("b", ACCOUNTS, account("b"), shared=True)),
+            pytest.raises(ValueError, match="owns as a whole"),
+        ):
+            await context.apply(ACCOUNTS, account("a", a="1"), shared=True)
+    assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("b")
+
+
+@every_attempt
+async def test_common_change_keeps_an_edit(scene: Scene, conflicts: int) -> None:
+    """When a user edits a common key of a busy object just before any of the attempts, the user's value should stay."""
+    await scene.create(CONFIG_MAPS, data={"a": "theirs"})
+    for parent in "ab":
+        await scene.apply(parent, CONFIG_MAPS, with_data(version="1"), shared=True)
+    with (
+        scene.after_conflicts(CONFIG_MAPS, conflicts, lambda: scene.patch(CONFIG_MAPS, data={"version": "theirs"})),
+        pytest.raises(ValueError, match="may only add fields"),
+    ):
+        await scene.apply("a", CONFIG_MAPS, with_data(version="2"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"]["version"] == "theirs"
+
+
+async def test_common_value_keeps_an_edited_owner(scene: Scene) -> None:
+    """When a user has changed an owner reference that a shared apply sets, it should raise and keep that change."""
+    await scene.create(CONFIG_MAPS, data={"a": "theirs"})
+    first, second = [reference(await scene.create(CONFIG_MAPS, name)) for name in ("first", "second")]
+    body = {"metadata": {"name": "c", "ownerReferences": [first, second]}, "data": {"version": "1"}}
+    await scene.apply("a", CONFIG_MAPS, body, shared=True, adopt=True)
+    await scene.apply("b", CONFIG_MAPS, with_data(version="1"), shared=True)
+    edited = [first, second | {"blockOwnerDeletion": True}]
+    await scene.patch(CONFIG_MAPS, metadata={"ownerReferences": edited})
+    with pytest.raises(ValueError, match="may only add fields"):
+        await scene.apply("a", CONFIG_MAPS, body, shared=True)
+    assert (await scene.get(CONFIG_MAPS))["metadata"]["ownerReferences"] == edited
+
+
+async def test_new_empty_object_is_not_claimed(scene: Scene) -> None:
+    """When a shared apply meets a user's cached, empty object in the second of its creation, it should not claim it."""
+    both = pull_secrets("mine", "theirs")
+    async with scene.reconciling("a", ACCOUNTS) as context:
+        await scene.create(ACCOUNTS)
+        await asyncio.sleep(0.1)  # for the cache
+        await context.apply(ACCOUNTS, account("mine"), shared=True)
+    await scene.apply("a", ACCOUNTS, account("mine"), shared=True)
+    await scene.patch(ACCOUNTS, imagePullSecrets=both)
+    async with scene.reconciling("a", ACCOUNTS) as context:
+        with pytest.raises(ValueError, match="has not made it"):
+            await context.apply(ACCOUNTS, account("mine"), shared=True)
+        await context.delete(ACCOUNTS, "c", foreign=False)
+    assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == both
+
+
+# ---------------------------------------------------------------------- other applies
+
+
+async def test_unowned_apply_keeps_a_namesake(scene: Scene) -> None:
+    """When a user replaces the operator's object unseen by the cache, an unowned apply should fail with 409."""
+
+    async def replace() -> None:
+        await scene.delete(CONFIG_MAPS)
+        await scene.create(CONFIG_MAPS, data={"a": "theirs"})
+
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1"), owned=False)
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        with scene.before_writes(replace), pytest.raises(ApiError, match="409.*created again"):
+            await context.apply(CONFIG_MAPS, with_data(a="2"), owned=False)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "theirs"}
+
+
+async def test_unowned_apply_keeps_a_new_controller(scene: Scene) -> None:
+    """When a user sets a controller reference unseen by the cache, an unowned apply should keep that reference."""
+    metadata = {"ownerReferences": [reference(await scene.create(CONFIG_MAPS, "theirs"), controller=True)]}
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1"), owned=False)
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        with scene.before_writes(lambda: scene.patch(CONFIG_MAPS, metadata=metadata)):
+            await context.apply(CONFIG_MAPS, with_data(a="2"), owned=False)
+    stored = await scene.get(CONFIG_MAPS)
+    assert (stored["data"], owners(stored)) == ({"a": "2"}, ["theirs"])
+
+
+async def test_unowned_apply_keeps_a_users_first_key(scene: Scene) -> None:
+    """When a stale cache shows only our fields in a user's object, an unowned apply should keep the user's new key."""
+    await scene.create(CONFIG_MAPS)
+    await asyncio.sleep(1.1)  # the server records times to the second
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        await context.apply(CONFIG_MAPS, with_data(mine="1"), shared=True)
+        with (
+            scene.before_writes(lambda: scene.patch(CONFIG_MAPS, data={"a": "theirs"})),
+            pytest.raises(ValueError, match="has not made it"),
+        ):
+            await context.apply(CONFIG_MAPS, with_data(a="ours"), owned=False)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"mine": "1", "a": "theirs"}
+
+
+@pytest.mark.parametrize("cached", [True, False], ids=["cached", "no cache"])
+@pytest.mark.parametrize("owned", [True, False], ids=["owned", "unowned"])
+@every_attempt
+async def test_apply_keeps_a_new_child_of_another_parent(
+    scene: Scene, conflicts: int, owned: bool, cached: bool
+) -> None:
+    """When another parent adopts an unowned object just before any attempt, the apply should leave it alone."""
+
+    async def adopt() -> None:
+        await scene.apply("b", CONFIG_MAPS, with_data(b="1"), adopt=True)
+
+    async with scene.reconciling("a", *[CONFIG_MAPS] * cached) as context:
+        await context.apply(CONFIG_MAPS, with_data(a="1"), owned=False)
+        with (
+            scene.after_conflicts(CONFIG_MAPS, conflicts, adopt),
+            pytest.raises(ValueError, match=r"(was applied for|another controller:) \w+ b"),
+        ):
+            await context.apply(CONFIG_MAPS, with_data(a="2"), owned=owned)
+    stored = await scene.get(CONFIG_MAPS)
+    assert (stored["data"], owners(stored)) == ({"b": "1"}, ["b"])
+
+
+# ---------------------------------------------------------------------- JSON Patch
+
+REMOVE = {"op": "remove", "path": "/spec/items/0"}
+REPLACE = {"op": "replace", "path": "/spec/items/0", "value": "mine"}
+INSERT = {"op": "add", "path": "/spec/items/0", "value": "mine"}
+TEST = {"op": "test", "path": "/spec/items/0", "value": "new"}
+
+every_shifted_index = pytest.mark.parametrize(
+    ("operations", "theirs"),
+    [
+        pytest.param([REMOVE], ["theirs", "first", "second"], id="remove"),
+        pytest.param([REPLACE], ["theirs", "first", "second"], id="replace"),
+        pytest.param([REMOVE, REMOVE], ["first", "theirs", "second"], id="remove twice"),
+    ],
+)
+every_intended_index = pytest.mark.parametrize(
+    ("patches", "theirs", "expected"),
+    [
+        pytest.param([[REMOVE]], ["first", "theirs"], ["theirs"], id="same item"),
+        pytest.param([[TEST, REMOVE]], ["new", "theirs"], ["theirs"], id="tested"),
+        pytest.param([[INSERT], [REMOVE]], ["first", "second"], ["first", "second"], id="own item"),
+    ],
+)
+
+
+@every_shifted_index
+async def test_shifted_index_conflicts(scene: Scene, operations: Any, theirs: list[str]) -> None:
+    """When another client has inserted an item since the read, a JSON Patch of that index should fail with 409."""
+    async with scene.reconciling("a") as context:
+        with (
+            scene.before_writes(lambda: scene.patch(scene.parents, "a", spec={"items": theirs})),
+            pytest.raises(ApiError, match="409.*may select another item"),
+        ):
+            await context.json_patch(scene.parents, "a", operations)
+    assert (await scene.get(scene.parents, "a"))["spec"]["items"] == theirs
+
+
+@every_intended_index
+async def test_intended_index_is_removed(scene: Scene, patches: Any, theirs: list[str], expected: list[str]) -> None:
+    """When an index has the item that was read, tested or just inserted by the reconcile, the patch should be stored."""
+    async with scene.reconciling("a") as context:
+        with scene.before_writes(lambda: scene.patch(scene.parents, "a", spec={"items": theirs})):
+            for operations in patches:
+                await context.json_patch(scene.parents, "a", operations)
+    assert (await scene.get(scene.parents, "a"))["spec"]["items"] == expected
+
+
+async def test_stored_insertion_is_not_repeated(scene: Scene) -> None:
+    """When the server stores an insertion but the response is 504 with Retry-After, it should not be sent again."""
+
+    async def stored_but_timed_out(api: Any, method: str, path: str, **options: Any) -> bytes:
+        response = await request(api, method, path, **options)
+        if method == "PATCH":
+            raise ApiError("too slow", status=504, reason="Timeout", retry_after=1)
+        return response
+
+    async with scene.reconciling("a") as context:
+        with (
+            mock.patch.object(single_request, "request", stored_but_timed_out),
+            pytest.raises(ApiError, match="504.*may have been stored"),
+        ):
+            await context.json_patch(scene.parents, "a", [INSERT])
+    assert (await scene.get(scene.parents, "a"))["spec"]["items"] == ["mine", "first", "second"]
