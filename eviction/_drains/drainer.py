@@ -19,8 +19,7 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final, ParamSpec, TypeVar
-from weakref import WeakMethod
+from typing import Any, Final
 
 from attrs import define, evolve, field
 
@@ -64,9 +63,6 @@ from informer._informers.factory import InformerFactory
 
 _log = logging.getLogger("eviction.drain")
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-
 BYPASS_WARNING: Final = "pods are deleted, not evicted: their disruption budgets are bypassed"
 
 _MAX_REQUEUE_SECONDS: Final = 30.0
@@ -77,8 +73,6 @@ _REMOVED_NODE_SECONDS: Final = 5.0
 """The drain of a node that was deleted or uncordoned is forgotten after this long without a step."""
 _OVERDUE_SECONDS: Final = 2.0
 """PDB queues skip a node whose step is overdue by this long, because the operator may have given up its drain."""
-_UNREFERENCED_SECONDS: Final = 2 * _MAX_REQUEUE_SECONDS
-"""An unreferenced `Drainer` is closed after this long, so that one in the next reconcile can reuse its informers."""
 
 
 @define(eq=False)
@@ -121,8 +115,7 @@ class Drainer:
     Nothing has to be persisted. After a restart, a drain continues from the state of the cluster. However, a pod that
     was reported in `NodeProgress.left` is then evicted once more.
 
-    Keep a reference to the `Drainer`, because it holds the retry delays and the state of each drain. Once it is no
-    longer referenced, it closes itself after a minute. To release it at once, call `close`.
+    The factory keeps a `Drainer` alive until the factory stops. If you need one for a shorter time, call `close`.
 
     Args:
         factory: An `InformerFactory`, such as `manager.factory`, which must be running when `step` is called. It
@@ -193,8 +186,6 @@ class Drainer:
         ValueError: A node name, a selector, a timeout or `grace_period` is invalid.
     """
 
-    _is_closed = True  # for `__del__`, if `__init__` has raised
-
     def __init__(
         self,
         factory: InformerFactory,
@@ -252,7 +243,7 @@ class Drainer:
             metrics = DefaultMetrics(registry, throttle=throttle)
         self._request_slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
         self._evictor = Evictor(
-            self._client, throttle, metrics, self._request_slots, wake=_weakly(self._wake), retry_seconds=retry_seconds
+            self._client, throttle, metrics, self._request_slots, wake=self._wake, retry_seconds=retry_seconds
         )
         self._returning_pods = ReturningPods()
         self._replicas = ReplicaTracker()
@@ -261,9 +252,8 @@ class Drainer:
         self._logged_leftovers: dict[str, str] = {}  # by node; each further step for a drained node is a new drain
         self._timed_out_nodes: set[str] = set()
         self._is_closed = False
-        self._lifetime = factory._lifetime
-        is_open = _weakly(self._is_open)
-        self._tally = DrainTally(metrics, self._now, lambda: not is_open(), throttle)
+        lifetime = factory._lifetime
+        self._tally = DrainTally(metrics, self._now, lambda: self._is_closed or lifetime.ended, throttle)
         # `drain` sets these three through `_take_over`.
         self._cordoned_by_caller: dict[str, str] = {}  # the UID of each node, by name
         self._reports_progress = True
@@ -277,14 +267,14 @@ class Drainer:
     def _create_watches(self, factory: InformerFactory, *, poll_seconds: float) -> None:
         benefit = "a drain would not have to poll"
         pod_selectors = pod_field_selectors(self._permitted_nodes, self._client.api.pool_size)
-        self._pod_watch = OptionalWatch(factory, [PODS], pod_selectors, decode_pod, _weakly(self._on_pod), benefit)
+        self._pod_watch = OptionalWatch(factory, [PODS], pod_selectors, decode_pod, self._on_pod, benefit)
         cordoned = ["spec.unschedulable=true"]
-        self._node_watch = OptionalWatch(factory, [NODES], cordoned, decode_node, _weakly(self._on_node), benefit)
+        self._node_watch = OptionalWatch(factory, [NODES], cordoned, decode_node, self._on_node, benefit)
 
         benefit = f"a drain would use a budget as soon as it opens, instead of asking every {poll_seconds:g} s"
         everything = ["metadata.name!="]
         self._budget_watch = OptionalWatch(
-            factory, BUDGET_VERSIONS, everything, KubeObject.to_dict, _weakly(self._on_budget), benefit
+            factory, BUDGET_VERSIONS, everything, KubeObject.to_dict, self._on_budget, benefit
         )
         self._watches = [self._pod_watch, self._node_watch]
         if not self._options.disable_eviction:  # deleting a pod does not involve its PDB
@@ -372,24 +362,6 @@ class Drainer:
                 self.forget(node)
         for watch in self._watches:
             await watch.close()
-
-    def _is_open(self) -> bool:
-        return not self._is_closed and not self._lifetime.ended
-
-    def __del__(self) -> None:
-        # The handlers and timers refer to the `Drainer` only weakly, so this runs once the program has dropped it. The
-        # garbage collector may call it in any thread.
-        if self._is_open():
-            with suppress(RuntimeError):  # the event loop is closed
-                self._loop.call_soon_threadsafe(self._close_later)
-
-    def _close_later(self) -> None:
-        async def close() -> None:
-            await asyncio.sleep(_UNREFERENCED_SECONDS)
-            await self.close()
-
-        with suppress(RuntimeError):  # the factory is not running, so it has nothing to release
-            self._lifetime.spawn(close(), name="close an unreferenced drainer")
 
     # ------------------------------------------------------------------ for `drain`
 
@@ -493,7 +465,7 @@ class Drainer:
         """Restart the timer that ends an abandoned drain. With None, only cancel the timer."""
         if drain.expiry is not None:
             drain.expiry.cancel()
-        drain.expiry = None if seconds is None else self._loop.call_later(seconds, _weakly(self._end), drain.state.name)
+        drain.expiry = None if seconds is None else self._loop.call_later(seconds, self._end, drain.state.name)
 
     # ------------------------------------------------------------------ one step
 
@@ -707,17 +679,6 @@ class Drainer:
 
     def _on_budget(self, change: Change[dict[str, Any]]) -> None:
         self._evictor.scheduler.on_budget(change, self._budget_watch.informers[0].resource.api_version)
-
-
-def _weakly(method: Callable[_P, _T]) -> Callable[_P, _T | None]:
-    """Return a function that calls a method without keeping its object alive, and returns None once that is gone."""
-    reference = WeakMethod(method)
-
-    def call(*args: _P.args, **kwargs: _P.kwargs) -> _T | None:
-        alive = reference()
-        return None if alive is None else alive(*args, **kwargs)
-
-    return call
 
 
 def _is_inconclusive(drain: _NodeDrain, progress: NodeProgress) -> bool:

@@ -7,10 +7,9 @@ import gc
 import weakref
 
 import pytest
-from prometheus_client import CollectorRegistry
 
 from eviction import Drainer, EvictionThrottle
-from informer import InformerFactory, InformerOptions
+from informer import InformerFactory
 from informer.testing import faults
 
 from .simulation import EVICTION
@@ -26,10 +25,6 @@ async def factory(api):
 
 def handlers(factory):
     return sum(len(informer._registrations) for informer in factory.informers)
-
-
-def informer_series(registry):
-    return [one for family in registry.collect() for one in family.samples if "resource" in one.labels]
 
 
 @pytest.mark.parametrize("names_its_node", [False, True])
@@ -56,41 +51,6 @@ async def test_closed_drainers_leak_nothing(server, factory, names_its_node):
     assert (factory.informers, handlers(factory)) == (informers, 3)
     assert len(asyncio.all_tasks()) <= tasks
     assert [reference() for reference in references] == [None] * 10
-
-
-@pytest.mark.parametrize("names_its_node", [False, True])
-async def test_drainer_of_each_reconcile_leaks_nothing(server, api, names_its_node):
-    """When each step uses a new Drainer that is never closed, the steps should share the informers. A minute after the
-    last step, no informer, task, metric or throttle key of those Drainers should remain.
-    """
-    server.budget("web", 0)
-    server.pod(*server.nodes(1))
-    registry, throttle = CollectorRegistry(), EvictionThrottle(clock=asyncio.get_running_loop().time)
-    options = {"wake": lambda _: None, "nodes": ["n0"] if names_its_node else None, "throttle": throttle}
-    async with InformerFactory(api, options=InformerOptions(registry=registry)) as factory:
-        informers = set()
-        for _ in range(10):
-            assert (await Drainer(factory, **options).step("n0")).blocked
-            informers.update(factory.informers)
-            await asyncio.sleep(31)
-        assert (len(informers), handlers(factory), bool(informer_series(registry))) == (3, 3, True)
-        await asyncio.sleep(30)
-        assert (factory.informers, list(throttle._blocked_keys())) == ([], [])
-        assert registry.get_sample_value("eviction_nodes", {"state": "draining"}) == 0
-        assert informer_series(registry) == []
-        assert [task for task in asyncio.all_tasks() if "drain" in task.get_name()] == []
-
-
-async def test_drainer_in_a_reference_cycle_is_closed(server, factory):
-    """When only the garbage collector can free a Drainer, it should be closed a minute later. Another should stay open."""
-    server.nodes(1)
-    staying, cycle = Drainer(factory, wake=lambda _: None), []
-    cycle.append(Drainer(factory, wake=cycle.append))
-    assert [(await drainer.step("n0")).done for drainer in (staying, cycle[0])] == [True, True]
-    del cycle
-    gc.collect()
-    await asyncio.sleep(3600)
-    assert (handlers(factory), (await staying.step("n0")).done) == (3, True)
 
 
 async def test_the_other_drainer_keeps_working(server, factory):
