@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import inspect
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 
 def require_instance(name: str, value: object, cls: type, expected: str, *, optional: bool = False) -> None:
@@ -13,27 +12,8 @@ def require_instance(name: str, value: object, cls: type, expected: str, *, opti
 
 
 def require_pods(pods: object) -> None:
-    """Raise `TypeError` unless the argument `pods` can be iterated, and apply `require_unread` to it."""
+    """Raise `TypeError` unless the argument `pods` can be iterated."""
     require_instance("pods", pods, Iterable, "a list of pods")
-    require_unread("pods", pods)
-
-
-def require_unread(name: str, items: object) -> None:
-    """Reject an iterator that may have been read before, because a drain without its items would look finished.
-
-    Only a generator shows whether it has been read, so every other iterator is rejected.
-    """
-    if inspect.isgenerator(items):
-        if inspect.getgeneratorstate(items) != inspect.GEN_CREATED:
-            raise ValueError(
-                f"{name} is a partly read or exhausted generator, so the drain could look finished;"
-                f" pass list({name}), and create that list before anything else reads the generator"
-            )
-    elif isinstance(items, Iterator):
-        raise TypeError(
-            f"{name} must be a list, not {type(items).__name__}, because an iterator looks empty once it has been read;"
-            f" pass list({name}), and create that list before anything else reads the iterator"
-        )
 
 
 def require_flags(**flags: object) -> None:

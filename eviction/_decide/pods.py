@@ -178,10 +178,8 @@ def pods_to_evict(
 
     Raises:
         ValueError: A pod is unmanaged and `force` is not set, or has or may have an emptyDir volume and
-            `delete_emptydir_data` is not set, or its class lacks the metadata that this function needs. Also if `pods`
-            is a generator that has been read.
-        TypeError: A pod is a `PodRef`, which lacks the owner references, a flag is not a bool, or `pods` is an iterator
-            other than a generator.
+            `delete_emptydir_data` is not set, or its class lacks the metadata that this function needs.
+        TypeError: A pod is a `PodRef`, which lacks the owner references, or a flag is not a bool.
     """
     require_pods(pods)
     require_flags(force=force, delete_emptydir_data=delete_emptydir_data)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Hashable, Iterable, Mapping
+import inspect
+from collections.abc import Hashable, Iterable, Mapping, Sized
 from datetime import timedelta
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -244,12 +245,13 @@ async def evict_node(
     Raises:
         ValueError: `pods_to_evict` refuses a pod, the pod objects are on several nodes, `pods` is a generator that
             has been read, `concurrency` is less than one, or the grace period is negative. No request was sent.
-        TypeError: `api_client` is not a supported client, or `pods` is an iterator other than a generator.
+        TypeError: `api_client` is not a supported client, or `pods` has no length and is not a generator.
     """
     from eviction._send import request  # noqa: PLC0415 - keeps `import eviction` cheap
     from eviction._send.leaving import LeavingPods  # noqa: PLC0415 - likewise
 
     require_pods(pods)
+    _require_unread(pods)
     require_instance("throttle", throttle, EvictionThrottle, "an EvictionThrottle")
     require_instance("deadline", deadline, Deadline, "a Deadline", optional=True)
     require_instance("budgets", budgets, BudgetIndex, "a BudgetIndex", optional=True)
@@ -321,6 +323,16 @@ async def evict_node(
         histories.forget(node)
     requeue = permit.requeue if blocked else await leaving.wait(may_ask=True)
     return finish(requeue, _untried_results(triage) | tried)
+
+
+def _require_unread(pods: Iterable[PodLike]) -> None:
+    """Reject pods that an earlier call may have used up. Only a generator shows whether it has been read."""
+    fix = "so the node could look empty; pass list(pods), and create that list before anything else reads them"
+    if inspect.isgenerator(pods):
+        if inspect.getgeneratorstate(pods) != inspect.GEN_CREATED:
+            raise ValueError(f"pods is a partly read or exhausted generator, {fix}")
+    elif not isinstance(pods, Sized):
+        raise TypeError(f"pods must be a list, not {type(pods).__name__}, which may have been read before, {fix}")
 
 
 def _select(pods: Iterable[PodLike], throttle: EvictionThrottle) -> list[PodRef]:

@@ -9,7 +9,7 @@ from typing import Final
 
 from attrs import frozen
 
-from eviction._decide.arguments import require_flags, require_unread
+from eviction._decide.arguments import require_flags
 from eviction._decide.pods import FINISHED, is_daemon, losses, stays
 from eviction._decide.seconds import at_least
 from eviction._drains.decide.pod_state import Order
@@ -137,7 +137,6 @@ def limit_seconds(limit: float | timedelta | None, name: str) -> float | None:
 
 def node_names(nodes: str | Iterable[str]) -> list[str]:
     """Validate one node name or several, and return them as a list without duplicates."""
-    require_unread("nodes", nodes)
     # A string or a Node object is iterable too. Treat it as one value, so that the error describes what the caller
     # passed.
     is_collection = isinstance(nodes, Iterable) and not isinstance(nodes, str | bytes | Mapping | KubeObject)
