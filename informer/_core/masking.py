@@ -10,12 +10,23 @@ from collections.abc import Iterator
 
 MASK = "***"
 
-# The user and password of a URL, or of a JSON string such as "user:password@host". The URL may be invalid just because
-# its password has a slash, a space or an `@`, so the password extends to the last `@`.
-_PAIR = r"[^\s/:]*+:(?!//).*"
-# The same string inside a message, unless it is a URL, whose scheme may have several parts as in `jdbc:mysql://`.
-_PAIR_IN_MESSAGE = r"""(?<![^\s'"])[^\s/:'"]++:(?![\s'"]|(?:\w++:)*+//).*"""
-_USER_INFO = re.compile(rf'(?:(?<=://)(?:{_PAIR}|[^\s/]+)|(?<=^"){_PAIR}|{_PAIR_IN_MESSAGE})(?=@)', re.DOTALL)
+# `user:password`, unless the colon is that of a scheme, which may have several parts as in `jdbc:mysql://`. A string may
+# be invalid just because its password has a slash, a space or an `@`, so the password extends to the last `@`.
+_PAIR = r"[^\s:]*+:(?!(?:\w++:)*+//).*"
+_USER_INFO = re.compile(
+    rf"""(?:
+        (?<=://) (?: {_PAIR} | [^\s/]+ )  # in a URL, where a token may stand alone
+      | (?<=^") {_PAIR}                   # in a JSON string
+      | (?:                               # in a message, at the start of
+            (?<=(?<!\w)') (?=[^']*@)      #   a quotation with an `@` in it,
+          | (?<=(?<!\w)") (?=[^"]*@)
+          | (?<!\S) (?!['"]) (?=\S*@)     #   or a word with one
+          | (?<=(?<!\S)['"]) (?=\S*@)
+        )
+        (?=[^\s:'"]*+:\S) {_PAIR}
+    )(?=@)""",
+    re.DOTALL | re.VERBOSE,
+)
 _IMAGE_DIGEST = re.compile(r"@sha(?:256|384|512):")
 # The name and the `=` of a secret in a query or a connection string, such as `?access_token=` or `Pwd =`. A `key=` on
 # its own is more often a label. In JSON or a repr, a tab is written as an escape.

@@ -147,7 +147,10 @@ def _text(raw: bytes | None) -> str:
 # ---------------------------------------------------------------------- msgspec
 
 # For example: Expected `int`, got `str` - at `$.spec.limits[...].size`
-_MSGSPEC_MESSAGE = re.compile(r"(?P<reason>.*?)(?: - at `(?P<in_key>key` in `|key in )?(?P<path>\$.*)`)?", re.DOTALL)
+# A message that does not end with a backtick has no path. Matching that case first keeps the time linear.
+_MSGSPEC_MESSAGE = re.compile(
+    r"(?P<reason>.*+(?<!`)|.*?)(?: - at `(?P<in_key>key` in `|key in )?(?P<path>\$.*)`)?", re.DOTALL
+)
 _MSGSPEC_MISSING = re.compile(r"Object missing required field `(?P<key>.+)`")
 _MSGSPEC_EXPECTED = re.compile(r"Expected (?P<wanted>.+?)(?:, got `(?P<got>.+)`)?")
 _MSGSPEC_STEP = re.compile(r"\.(?P<key>[^.\[]+)|\[(?P<index>\d+)\]|\[\.\.\.\]")
