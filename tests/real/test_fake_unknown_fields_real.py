@@ -40,6 +40,10 @@ PARTS = {
     "preserved": (having(inner=NAMED) | PRESERVE, {"inner": {"name": "a"}, "free": {}}),
     "untyped": (PRESERVE, {"free": [{}]}),
     "preservedList": ({"type": "array", "items": having(inner=NAMED)} | PRESERVE, [{"inner": {}}]),
+    "bareEmbedded": (
+        {"type": "object", "x-kubernetes-embedded-resource": True} | PRESERVE,
+        {"apiVersion": "v1", "kind": "Any"},
+    ),
     "embedded": (
         having(spec=NAMED) | {"x-kubernetes-embedded-resource": True},
         {"apiVersion": "v1", "kind": "Any", "metadata": {"name": "a"}, "spec": {}},

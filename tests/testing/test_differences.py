@@ -34,6 +34,23 @@ async def test_patch_of_a_list(server, http, capsys, kind, containers, loses_dat
 
 
 @pytest.mark.parametrize(
+    ("directive", "patch"),
+    [
+        ("$patch", {"metadata": {"labels": {"$patch": "replace", "a": "b"}}}),
+        ("$patch", {"spec": {"volumes": [{"name": "old", "$patch": "delete"}]}}),
+        ("$deleteFromPrimitiveList/finalizers", {"metadata": {"$deleteFromPrimitiveList/finalizers": ["a.test/a"]}}),
+    ],
+)
+async def test_directive_of_a_strategic_patch(server, http, capsys, directive, patch):
+    """When a strategic merge patch has a directive, it should cause a note, and store neither it nor a deleted item."""
+    server.create(PODS, {"metadata": {"name": "a"}})
+    kind = "application/strategic-merge-patch+json"
+    status, pod = await http("PATCH", "/api/v1/namespaces/default/pods/a", patch, kind=kind)
+    assert (status, "$" in str(pod), "old" in str(pod)) == (200, False, False)
+    assert f"has {directive}, which only" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
     ("value", "code"), [("hunter2", 400), ("a-b_", 400), (7, 400), ("YW\nI=", 201), ("", 201), (None, 201)]
 )
 async def test_secret_data(server, http, value, code):

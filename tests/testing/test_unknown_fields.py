@@ -95,14 +95,23 @@ async def test_field_of_a_direct_write_stays(server, http):
     assert status == 422
 
 
+@pytest.mark.usefixtures("gadgets")
+async def test_apply_of_a_stored_unknown_field(server, http):
+    """When an apply has a field that is stored but no longer in the CRD, it should be rejected all the same."""
+    server.create(GADGETS, {"metadata": {"name": "a"}, "spec": {"old": 1}})
+    assert (await http("PATCH", THE_GADGET, GADGET | {"spec": {"old": 1}}, kind=APPLY, fieldManager="test"))[0] == 500
+
+
 @knows_built_in_fields
-async def test_directive_of_a_strategic_patch_is_no_field(server, http):
+async def test_directive_of_a_strategic_patch_is_no_field(server, http, capsys):
     """When a strict strategic merge patch has a directive, as that of `kubectl apply` does, it should be accepted."""
     server.create(PODS, {"metadata": {"name": "a"}})
     containers = [{"name": "app"}]
     patch = {"spec": {"$setElementOrder/containers": containers, "containers": containers}}
     status, stored = await http("PATCH", THE_POD, patch, kind=STRATEGIC, fieldValidation="Strict")
     assert (status, stored["spec"]) == (200, {"containers": containers})
+    assert capsys.readouterr().err == ""
+    assert (await http("PATCH", THE_POD, {"spec": {"$typo": 1}}, kind=STRATEGIC, fieldValidation="Strict"))[0] == 422
 
 
 @knows_built_in_fields

@@ -12,6 +12,7 @@ from typing import Final
 from attrs import Factory, define
 
 from informer.testing._apiserver.managed_fields import lists_that_lose_data
+from informer.testing._apiserver.patches import directives, without_directives
 
 NOTE_PREFIX: Final = "informer.testing: "
 
@@ -23,8 +24,11 @@ class Differences:
     _printed: set[str] = Factory(set)
 
     def check_strategic_patch(self, kind: str, before: object, patch: object) -> None:
-        """Note each list that has lost data because a strategic merge patch was treated as a JSON merge patch."""
-        for path in lists_that_lose_data(before, patch):
+        """Note what was lost or ignored because a strategic merge patch was treated as a JSON merge patch."""
+        for directive in directives(patch):
+            if not directive.startswith("$setElementOrder/"):  # kubectl sends one for each list, and it changes no data
+                self._note(f"a strategic merge patch of a {kind} has {directive}, which only a real API server obeys")
+        for path in lists_that_lose_data(before, without_directives(patch)):
             self._note(f"a strategic merge patch replaced {kind} {path}, which a real API server merges item by item")
 
     def _note(self, text: str) -> None:

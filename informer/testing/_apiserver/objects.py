@@ -264,11 +264,11 @@ class Objects:
         key: Key,
         patch: patches.Patch,
         options: WriteOptions,
-        decode: Callable[[Object], None] = lambda _patched: None,
+        validate_fields: Callable[[Object], None] = lambda _patched: None,
     ) -> Stored:
         """Patch an object. A `resourceVersion` in the patch is a precondition, as it is in a PUT.
 
-        `decode` receives the patched object, and may change or reject it.
+        `validate_fields` receives the patched object, and may prune or reject it.
         """
         before = served.get(key).copy()
         after = patches.patched(before, patch)
@@ -278,7 +278,7 @@ class Objects:
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
             if error := _decode_error(served, after):
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
-        decode(after)
+        validate_fields(after)
         return self._update(served, key, after, options)
 
     def apply(

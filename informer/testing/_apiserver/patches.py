@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
-from typing import Any, TypeAlias
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, TypeAlias
 
 from informer._codec.json_patch import PatchError, json_patch
 from informer.testing._apiserver.api_errors import StatusError
 
 Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
 """A dict is a merge patch, a list a JSON patch."""
+
+_DIRECTIVES: Final = ("$patch", "$retainKeys", "$deleteFromPrimitiveList/", "$setElementOrder/")
 
 
 def patched(target: Any, patch: Patch) -> Any:
@@ -35,3 +37,22 @@ def merge_patch(target: Any, patch: Any) -> Any:
         else:
             result[name] = merge_patch(result.get(name), value)
     return result
+
+
+def without_directives(patch: Any) -> Any:
+    """Return a strategic merge patch without its directives. A list item with `$patch` is a directive as a whole."""
+    if isinstance(patch, list):
+        return [without_directives(item) for item in patch if not (isinstance(item, dict) and "$patch" in item)]
+    if isinstance(patch, dict):
+        return {key: without_directives(value) for key, value in patch.items() if not key.startswith(_DIRECTIVES)}
+    return patch
+
+
+def directives(patch: object) -> Iterator[str]:
+    """Yield the key of each directive in a strategic merge patch."""
+    if isinstance(patch, list):
+        for item in patch:
+            yield from directives(item)
+    elif isinstance(patch, dict):
+        for key, value in patch.items():
+            yield from [key] if key.startswith(_DIRECTIVES) else directives(value)

@@ -1,14 +1,14 @@
 """What the API server does with a field that the kind's schema does not declare.
 
-A write with `fieldValidation=Strict` is rejected, and so is every server-side apply. Otherwise the field is pruned, and
-the response has a warning unless the request has `fieldValidation=Ignore`.
+A write with `fieldValidation=Strict` is rejected. Otherwise the field is pruned, and the response has a warning unless the
+request has `fieldValidation=Ignore`. A server-side apply disregards that parameter; see `_Unknown.fails_apply`.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 from attrs import Factory, define, frozen
 
@@ -62,11 +62,7 @@ class _Unknown:
 
 @define(eq=False)
 class FieldValidation:
-    """Rejects or prunes the unknown fields of one HTTP write. Each `decode_…` method changes its object in place.
-
-    A test's direct write may store any field, which a real server would never have. Such a field is left alone as long
-    as a write does not change it.
-    """
+    """Rejects or prunes the unknown fields of one HTTP write. Each `validate_…` method prunes its object in place."""
 
     served: Served
     schema: Schema
@@ -91,37 +87,43 @@ class FieldValidation:
                 header += f", 299 - {json.dumps(text[:_WARNING_CHARACTERS])}"
         return {"Warning": header.removeprefix(", ")} if header else {}
 
-    def decode_body(self, obj: Object) -> None:
+    def validate_body(self, obj: Object) -> None:
         """Handle the body of a POST or PUT."""
         unknown = self._introduced(obj)
         if unknown and self._mode == "Strict":
             raise api_errors.undecodable(self.served.resource, self.served.kind, _strict_error(unknown))
         self._prune(unknown, warn=True)
 
-    def decode_patched(self, obj: Object, *, strategic: bool) -> None:
-        """Handle the result of a patch. The error quotes the whole object, as that of a real server does."""
-        if strategic:  # directives such as `$setElementOrder/containers` are not fields
-            self._prune([one for one in self._introduced(obj) if one.key.startswith("$")], warn=False)
+    def validate_patched(self, obj: Object) -> None:
+        """Handle the result of a patch. The error quotes the whole object, as it does for a real merge patch."""
         unknown = self._introduced(obj)
         if unknown and self._mode == "Strict":
             raise api_errors.invalid_patch(f"{json.dumps(encode(obj).decode())}: {_strict_error(unknown)}")
         self._prune(unknown, warn=True)
 
-    def decode_applied(self, obj: Object) -> None:
+    def validate_applied(self, obj: Object) -> None:
         """Handle the body of a server-side apply, for which `fieldValidation` makes no difference."""
-        unknown = self._introduced(obj)
+        unknown = self._unknown_in(obj)
         if rejected := [one.path for one in unknown if one.fails_apply]:
             resource = self.served.resource
-            about = f"/{self.request.name}; {resource.group}/{resource.version}, Kind={self.served.kind}"
+            namespace = (obj.get("metadata") or {}).get("namespace", "")
+            about = f"{namespace}/{self.request.name}; {resource.group}/{resource.version}, Kind={self.served.kind}"
             message = f"failed to create typed patch object ({about}): .{min(rejected)}: field not declared in schema"
             raise StatusError(500, "", message)
         self._prune(unknown, warn=False)
 
+    def _unknown_in(self, obj: Mapping[str, Any]) -> list[_Unknown]:
+        # Like an embedded resource, the object has `apiVersion`, `kind` and `metadata` without declaring them.
+        return list(_find(obj, {**self.schema, EMBEDDED: True}))
+
     def _introduced(self, obj: Object) -> list[_Unknown]:
-        root = {**self.schema, EMBEDDED: True}
-        unknown = list(_find(obj, root))
+        """Return the unknown fields that the stored object does not have yet.
+
+        A test's direct write can store any field. A real server would never have it, so it must not fail a request.
+        """
+        unknown = self._unknown_in(obj)
         before = self.served.table.objects.get((self.request.namespace, self.request.name))
-        stored = {one.content for one in _find(before.tree, root)} if unknown and before else set()
+        stored = {one.content for one in self._unknown_in(before.tree)} if unknown and before else set()
         return [one for one in unknown if one.content not in stored]
 
     def _prune(self, unknown: list[_Unknown], *, warn: bool) -> None:
@@ -164,4 +166,5 @@ def _find_in_map(
             inner = declared if isinstance(declared, Mapping) else {}
             yield from _find(member, inner, path, inside_preserved=inside_preserved)
         elif not schema.get(PRESERVE):
-            yield _Unknown(value, path, fails_apply=bool(properties) and not inside_preserved)
+            has_declared_fields = bool(properties or schema.get(EMBEDDED))
+            yield _Unknown(value, path, fails_apply=has_declared_fields and not inside_preserved)

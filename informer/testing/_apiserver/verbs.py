@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import Any, TypeAlias, get_args
 
 from attrs import define
@@ -17,7 +16,7 @@ from informer.testing._apiserver.exchange import Exchange
 from informer.testing._apiserver.history import Key, Stored
 from informer.testing._apiserver.lists import list_page, selection
 from informer.testing._apiserver.objects import Object, Objects, Propagation, Served, WriteOptions
-from informer.testing._apiserver.patches import Patch
+from informer.testing._apiserver.patches import Patch, without_directives
 from informer.testing._apiserver.requests import RecordedRequest
 from informer.testing._apiserver.unknown_fields import FieldValidation
 
@@ -92,12 +91,12 @@ class Verbs:
 
     def _create(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
         obj = _object(request, served)
-        fields.decode_body(obj)
+        fields.validate_body(obj)
         return 201, self.objects.create(served, request.namespace, obj, _options(request)).whole
 
     def _update(self, request: RecordedRequest, served: Served, fields: FieldValidation) -> tuple[int, bytes]:
         obj, key = _object(request, served), (request.namespace, request.name)
-        fields.decode_body(obj)
+        fields.validate_body(obj)
         self.objects.check_key(key, obj.get("metadata") or {})
         if key not in served.table.objects and served.built_in and served.built_in.put_creates:
             return 201, self.objects.create_by_put(served, key, obj, _options(request)).whole
@@ -114,9 +113,10 @@ class Verbs:
         patch, key = _patch_of(request, served), (request.namespace, request.name)
         options = _options(request)
         before = served.get(key)
-        strategic = _content_type(request) == _STRATEGIC
-        after = self.objects.patch(served, key, patch, options, partial(fields.decode_patched, strategic=strategic))
-        if strategic:
+        is_strategic = _content_type(request) == _STRATEGIC
+        plain = without_directives(patch) if is_strategic else patch
+        after = self.objects.patch(served, key, plain, options, fields.validate_patched)
+        if is_strategic:
             self.objects.differences.check_strategic_patch(served.kind, before.tree, patch)
         return 200, after.whole
 
@@ -136,7 +136,7 @@ class Verbs:
             )
         if error := metadata_rules.apply_error(config.get("metadata") or {}):
             raise StatusError(500, "", f"failed to create typed patch object: {error}")
-        fields.decode_applied(config)
+        fields.validate_applied(config)
         created, stored = self.objects.apply(served, key, config, _options(request), force=request._flag("force"))
         return (201 if created else 200), stored.whole
 
