@@ -306,3 +306,10 @@ def test_invalid_top_level_field_reruns_the_decoder_at_most_once(others, expecte
     (problem,) = problems_of(caught.value, raw, decode)
     assert not problem.no_command
     assert (len(calls), decoded) == (expected_calls, [])
+
+
+def test_message_that_imitates_a_path_is_read_in_linear_time():
+    """When a validator quotes a megabyte that resembles msgspec's paths, it should not take the hours of a quadratic search."""
+    error = msgspec.ValidationError("bad value" + " - at `$" * 125_000)
+    [problem] = problems_of(error, b"{}")
+    assert problem.reason.startswith("ValidationError: bad value")
