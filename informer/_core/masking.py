@@ -10,28 +10,30 @@ from collections.abc import Iterator
 
 MASK = "***"
 
-# `user:password`, unless the colon is that of a scheme, which may have several parts as in `jdbc:mysql://`. A string may
-# be invalid just because its password has a slash, a space or an `@`, so the password extends to the last `@`.
-_PAIR = r"[^\s:]*+:(?!(?:\w++:)*+//).*"
+# `user:password`. A string may be invalid just because its password has a slash, a space or an `@`, so the password
+# extends to the last `@`.
+_PAIR = r"[^\s:]*+:(?!//).*"
+# In a message, the colon must be neither punctuation nor part of a scheme such as `jdbc:mysql://`.
+_PAIR_IN_MESSAGE = r"""[^\s:'"]*+:(?!\s|(?:\w++:)*+//).*"""
 _USER_INFO = re.compile(
     rf"""(?:
         (?<=://) (?: {_PAIR} | [^\s/]+ )  # in a URL, where a token may stand alone
       | (?<=^") {_PAIR}                   # in a JSON string
       | (?:                               # in a message, at the start of
-            (?<=(?<!\w)') (?=[^']*@)      #   a quotation with an `@` in it,
-          | (?<=(?<!\w)") (?=[^"]*@)
-          | (?<!\S) (?!['"]) (?=\S*@)     #   or a word with one
-          | (?<=(?<!\S)['"]) (?=\S*@)
+            (?<=') (?=[^']*@)             #   a quotation with an `@` in it,
+          | (?<=") (?=[^"]*@)
+          | (?<!\S) (?=\S*@)              #   or a word with one,
+          | (?<=(?<!\S)['"]) (?=\S*@)     #   which may begin with a quote
         )
-        (?=[^\s:'"]*+:\S) {_PAIR}
+        {_PAIR_IN_MESSAGE}
     )(?=@)""",
     re.DOTALL | re.VERBOSE,
 )
 _IMAGE_DIGEST = re.compile(r"@sha(?:256|384|512):")
 # The name and the `=` of a secret in a query or a connection string, such as `?access_token=` or `Pwd =`. A `key=` on
-# its own is more often a label. In JSON or a repr, a tab is written as an escape.
+# its own is more often a label. In JSON or a repr, a tab or a line break is written as an escape.
 _SECRET_NAME = re.compile(
-    r"(?:(?:pass|pwd|token|secret|auth|credential)[\w.-]{0,30}+|(?<=[\w?&;.-])key|sig|signature)(?:\s|\\t)*+=",
+    r"(?:(?:pass|pwd|token|secret|auth|credential)[\w.-]{0,30}+|(?<=[\w?&;.-])key|sig|signature)(?:\s|\\[tnr])*+=",
     re.IGNORECASE,
 )
 # Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.

@@ -318,7 +318,7 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
         ('Server=db;Password="a b";Encrypt=true', "Server=db;Password=***"),
         ("cache:6379,password=abc", "cache:6379,password=***"),
         ("Server=tcp:db,1433;Password=P@ssw0rd", "***"),
-        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "jdbc:mysql://***"),
+        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "***"),
         *(
             (text, text)
             for text in ("key=value", "me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")
@@ -366,6 +366,7 @@ def test_quotes_in_a_reason_do_not_hide_a_password_from_the_mask(reason, shown):
         *("amqp://me:$ a;key=$@host", "amqp://me:1;$;key=$@host", "me:$;pwd=$@host", "db:1;pwd=$@$"),
         *("me:$@db", "me:a'$@db", "me:a'\"$@db", 'me:"$@db', ":$@db", "postgres://me:$@sha1:5432/shop"),
         *("postgres//me:$@db", "//me:$@db", "https:///me:$@db", "smb://CORP/me:$@db", "https://proxy/?to=me:$@db"),
+        *("b'me:$@db'", "o'brien:$@db", "# dsn\n'me:$@db'", "postgres://me:$://x@db", "password\n=$"),
     ],
 )
 def test_no_part_of_a_password_is_shown(template):

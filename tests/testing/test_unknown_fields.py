@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import kubernetes_asyncio
 import pytest
+import yaml
 
 from informer import Resource
 from informer.resources import CUSTOM_RESOURCE_DEFINITIONS as CRDS
 from informer.resources import PODS
 from informer.testing._apiserver import schemas
-from tests.crds import GADGETS, crd, knows_built_in_fields
+from tests.crds import ANYTHING, GADGETS, crd, knows_built_in_fields
 
 APPLY = "application/apply-patch+yaml"
 MERGE = "application/merge-patch+json"
@@ -100,6 +101,17 @@ async def test_apply_of_a_stored_unknown_field(server, http):
     """When an apply has a field that is stored but no longer in the CRD, it should be rejected all the same."""
     server.create(GADGETS, {"metadata": {"name": "a"}, "spec": {"old": 1}})
     assert (await http("PATCH", THE_GADGET, GADGET | {"spec": {"old": 1}}, kind=APPLY, fieldManager="test"))[0] == 500
+
+
+async def test_yaml_alias_is_pruned_separately(server, http):
+    """When an apply prunes a map, it should keep the fields of a YAML alias of that map in another place."""
+    server.add_resource(GADGETS)
+    server.add_resource(CRDS)
+    server.create(CRDS, crd(schema=schema(bare={"type": "object"}, free=ANYTHING)))
+    part = {"a": "1"}
+    body = yaml.dump(GADGET | {"spec": {"bare": part, "free": part}}).encode()
+    status, stored = await http("PATCH", THE_GADGET, body, kind=APPLY, fieldManager="test")
+    assert (b"*id" in body, status, stored["spec"]) == (True, 201, {"bare": {}, "free": part})
 
 
 @knows_built_in_fields

@@ -11,7 +11,7 @@ from attrs import define
 from informer._codec import kube_yaml
 from informer.testing._apiserver import api_errors, metadata_rules, scale
 from informer.testing._apiserver.api_errors import StatusError
-from informer.testing._apiserver.encoding import decode, encode
+from informer.testing._apiserver.encoding import copy, decode, encode
 from informer.testing._apiserver.exchange import Exchange
 from informer.testing._apiserver.history import Key, Stored
 from informer.testing._apiserver.lists import list_page, selection
@@ -136,6 +136,7 @@ class Verbs:
             )
         if error := metadata_rules.apply_error(config.get("metadata") or {}):
             raise StatusError(500, "", f"failed to create typed patch object: {error}")
+        config = copy(config)  # pruning one part must not change another that is a YAML alias of it
         fields.validate_applied(config)
         created, stored = self.objects.apply(served, key, config, _options(request), force=request._flag("force"))
         return (201 if created else 200), stored.whole
