@@ -10,6 +10,7 @@ from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs the
     test_common_change_keeps_an_edit,
     test_common_value_keeps_an_edited_owner,
     test_intended_index_is_removed,
+    test_key_of_a_busy_object_is_restored,
     test_new_empty_object_is_not_claimed,
     test_only_contributor_keeps_a_new_list,
     test_restore_keeps_a_new_item,

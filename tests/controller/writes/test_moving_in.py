@@ -290,8 +290,7 @@ async def test_apply_converges_despite_an_annotation_after_each_write(server, ca
         assert len(writes(server)) == first
         edit(server, a="theirs")
         await asyncio.sleep(5)
-        restore = 3 if "shared" in options else 1  # a shared apply uses force only after a conflict and a dry run
-        assert (len(writes(server)), stored(server)["data"], caplog.text) == (first + restore, {"a": "b"}, "")
+        assert (len(writes(server)), stored(server)["data"], caplog.text) == (first + 1, {"a": "b"}, "")
         if setup in (KEPT["no managed fields"], KEPT["the least"]):
             server.requests.clear()
             controller.add("shop/a")

@@ -83,6 +83,19 @@ class Scene:
             yield
         assert not waiting
 
+    @contextmanager
+    def always_busy(self, resource: Resource) -> Iterator[None]:
+        """Change the object harmlessly before each of the operator's requests, of which there may be at most 20."""
+        allowed = iter(range(20))
+
+        async def send(api: Any, method: str, path: str, **options: Any) -> bytes:
+            assert next(allowed, None) is not None
+            await self.touch(resource)
+            return await request(api, method, path, **options)
+
+        with mock.patch.object(single_request, "request", send):
+            yield
+
     def after_conflicts(self, resource: Resource, conflicts: int, action: Action) -> Any:
         """Change the object harmlessly before a number of writes, and run an action before the next one."""
         return self.before_writes(*[lambda: self.touch(resource)] * conflicts, action)
@@ -194,6 +207,20 @@ async def test_common_value_keeps_an_edited_owner(scene: Scene) -> None:
     with pytest.raises(ValueError, match="may only add fields"):
         await scene.apply("a", CONFIG_MAPS, body, shared=True)
     assert (await scene.get(CONFIG_MAPS))["metadata"]["ownerReferences"] == edited
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+async def test_key_of_a_busy_object_is_restored(scene: Scene, is_ours: bool) -> None:
+    """When an object changes before every request, a shared apply without a list should still restore its key."""
+    if not is_ours:
+        await scene.create(CONFIG_MAPS, data={"theirs": "1"})
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        await context.apply(CONFIG_MAPS, with_data(a="1"), shared=True)
+        await scene.patch(CONFIG_MAPS, data={"a": "edited"})
+        await asyncio.sleep(0.2)  # for the cache
+        with scene.always_busy(CONFIG_MAPS):
+            await context.apply(CONFIG_MAPS, with_data(a="1"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"]["a"] == "1"
 
 
 async def test_new_empty_object_is_not_claimed(scene: Scene) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from informer import ApiError
 from informer.controller import RetryError
-from informer.testing import match
+from informer.testing import faults, match
 from tests.controller.operating import (
     CACHES,
     CONFIG_MAPS,
@@ -266,27 +266,19 @@ async def test_each_parent_of_a_shared_object_costs_one_request(server, cache):
     assert 40 < len([one for one in server.requests if one.name == "c"]) <= 48
 
 
-async def test_parents_that_need_force_do_not_conflict_with_each_other(server):
-    """When 40 parents restore their keys in one ConfigMap at once, each should need three requests and no retry."""
-    for number in range(39):
+async def test_parents_of_a_shared_object_do_not_wait_for_each_other(server):
+    """When each write takes ten seconds, eight parents should add their keys to one ConfigMap side by side."""
+    server.create(CONFIG_MAPS, THEIRS)
+    for number in range(7):
         server.create(WEBSITES, website(f"w{number}"))
+    server.faults.add(match("patch", CONFIG_MAPS), faults.Delay(10), times=None)
 
     async def reconcile(obj, context):
-        await sharing(**{obj.name: "1"})(context)
-
-    async def slowly(_exchange, proceed):
-        await asyncio.sleep(0.01)
-        await proceed()
+        await sharing(**{f"key-{obj.name}": "1"})(context)
 
     async with operating(server, reconcile, owning(), workers=8):
-        await asyncio.sleep(10)
-    data = stored(server)["data"]
-    edit(server, **dict.fromkeys(data, "edited"))
-    server.faults.add(match(name="c"), slowly, times=None)
-    server.requests.clear()
-    async with operating(server, reconcile, owning(), workers=8):
-        await asyncio.sleep(10)
-    assert (stored(server)["data"], len([one for one in server.requests if one.name == "c"])) == (data, 120)
+        await asyncio.sleep(25)
+        assert len(stored(server)["data"]) == len(THEIRS["data"]) + 8
 
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)

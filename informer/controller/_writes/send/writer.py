@@ -65,8 +65,7 @@ class Writer:
         blocking_rejected_at: When the server last rejected `blockOwnerDeletion`. `BlockOwnerDeletion` maintains this.
         readers: The readers of the models that were passed to `Context.get` or `Context.edit`.
         discovery: The discovery documents that `Context.resource_for` has read.
-        edit_locks: A lock for each object that has an edit or a shared apply under way. It disappears with the last
-            call that uses it.
+        edit_locks: A lock for each object that is being edited. It disappears with the last call that uses it.
     """
 
     api: Transport

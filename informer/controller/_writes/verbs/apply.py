@@ -8,14 +8,13 @@
 - `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 
 If the apply claims the object or has `take_fields_of`, it carries the base's resourceVersion as a precondition (see
-`plan`). So does a shared apply once it needs force. A stale base is then harmless, because the server rejects the write.
+`plan`). So does a shared apply after a field conflict. A stale base is then harmless, because the server rejects the write.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from msgspec.structs import replace
@@ -36,7 +35,6 @@ from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.record.fights import WriteFight
 from informer.controller._writes.record.history import WriteId, WriteRecord
 from informer.controller._writes.send.request import Request
-from informer.controller._writes.send.results import object_id
 from informer.controller._writes.verb import Attempt, Verb, is_another_object
 from informer.controller._writes.verbs.apply_errors import explain_rejection
 from informer.controller._writes.verbs.apply_request import applied_body, apply_request
@@ -79,12 +77,6 @@ class Apply(Verb):
         return await self.reconcile.read(self.resource, self.key, by_patch=True)
 
     # ------------------------------------------------------------------ planning
-
-    def turn(self) -> AbstractAsyncContextManager[None]:
-        """Let the shared applies to one object take turns, because they would make each other's preconditions fail."""
-        if not self._spec.shared:
-            return super().turn()
-        return self.reconcile.writer.edit_locks.setdefault(object_id(self.resource, self.key), asyncio.Lock())
 
     async def choose_base(self) -> KubeObject | None:
         """Return the state to check ownership against, or None if the object is assumed not to exist.
@@ -201,7 +193,7 @@ class Apply(Verb):
         if self.reconcile.finalizing:
             return False  # the owner is terminating, so a live read of it would drop its reference
         if self._spec.adopt or self._spec.shared:
-            return True  # `check_lists` adds the precondition again if a shared apply needs force
+            return True  # `check_lists` adds it again if a shared apply could take unseen fields
         return provenance.is_reconciled_or_its_child(self.reconcile, attempt.before)
 
     # ------------------------------------------------------------------ stage 2: detect a no-op
@@ -328,11 +320,15 @@ class Apply(Verb):
             return False
         if not self._spec.shared:
             return True  # `check_ownership` has accepted the object, or the body has no field
-        if not self._has_met_field_conflict:
-            return False  # the base may be stale, so the server must first report whose fields are at stake
-        if base.resource_version == self._common_change_version:
-            return True
-        return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
+        if self._has_met_field_conflict:
+            if base.resource_version == self._common_change_version:
+                return True
+            return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
+        # The base may be stale. If anyone else's fields may be at stake, the server must first report the conflict.
+        if atomic_values.may_be_in(self.body):
+            return False  # another parent may have just set a list
+        is_only_contributor = provenance.contributors(self.reconcile, base) <= {self._spec.manager}
+        return is_only_contributor and provenance.has_lasting_evidence(self.reconcile, base)
 
     def _restores_fields(self, live: KubeObject) -> bool:
         """Return whether this repeats our last apply, and has lost no field that was another client's all along."""
@@ -368,7 +364,12 @@ class Apply(Verb):
             attempt.depend_on(stored)
         elif self._has_met_field_conflict:
             await self._require_kept(attempt.before, self._at_risk_in_shared_object(attempt.before))
-            attempt.depend_on(attempt.before)
+            if attempt.retries < _ATTEMPTS_WITH_PRECONDITION or self._may_take_unseen_fields(attempt.before):
+                attempt.depend_on(attempt.before)
+
+    def _may_take_unseen_fields(self, live: KubeObject) -> bool:
+        """Return whether a forced shared apply could undo a change since `live` that the checks would have protected."""
+        return live.resource_version == self._common_change_version or atomic_values.may_be_in(self.body)
 
     def _is_another_managers(self, entry: managed_fields.Entry) -> bool:
         """Count our own edits too, because an edit that adds one item becomes the owner of everyone's items."""
