@@ -14,6 +14,7 @@ from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs the
     test_new_empty_object_is_not_claimed,
     test_only_contributor_keeps_a_new_list,
     test_restore_keeps_a_new_item,
+    test_restore_keeps_an_edit_of_a_key_that_the_user_had_set,
     test_shifted_index_conflicts,
     test_stored_insertion_is_not_repeated,
     test_unowned_apply_keeps_a_namesake,

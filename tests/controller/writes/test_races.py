@@ -85,8 +85,8 @@ class Scene:
 
     @contextmanager
     def always_busy(self, resource: Resource) -> Iterator[None]:
-        """Change the object harmlessly before each of the operator's requests, of which there may be at most 20."""
-        allowed = iter(range(20))
+        """Change the object harmlessly before each of the operator's requests, of which there may be at most 40."""
+        allowed = iter(range(40))
 
         async def send(api: Any, method: str, path: str, **options: Any) -> bytes:
             assert next(allowed, None) is not None
@@ -209,6 +209,22 @@ async def test_common_value_keeps_an_edited_owner(scene: Scene) -> None:
     assert (await scene.get(CONFIG_MAPS))["metadata"]["ownerReferences"] == edited
 
 
+@every_attempt
+async def test_restore_keeps_an_edit_of_a_key_that_the_user_had_set(scene: Scene, conflicts: int) -> None:
+    """When a user changes their own key just before any attempt to restore another one, the user's value should stay."""
+    await scene.create(CONFIG_MAPS, data={"both": "1"})
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        await context.apply(CONFIG_MAPS, with_data(both="1", mine="1"), shared=True)
+        await scene.patch(CONFIG_MAPS, data={"mine": "edited"})
+        await asyncio.sleep(0.2)  # for the cache
+        with (
+            scene.after_conflicts(CONFIG_MAPS, conflicts, lambda: scene.patch(CONFIG_MAPS, data={"both": "theirs"})),
+            pytest.raises(ValueError, match="may only add fields"),
+        ):
+            await context.apply(CONFIG_MAPS, with_data(both="1", mine="1"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"]["both"] == "theirs"
+
+
 @pytest.mark.parametrize("is_ours", [True, False])
 async def test_key_of_a_busy_object_is_restored(scene: Scene, is_ours: bool) -> None:
     """When an object changes before every request, a shared apply without a list should still restore its key."""
@@ -240,6 +256,15 @@ async def test_new_empty_object_is_not_claimed(scene: Scene) -> None:
 
 
 # ---------------------------------------------------------------------- other applies
+
+
+async def test_apply_gives_up_on_a_busy_object(scene: Scene) -> None:
+    """When an unowned object changes before every request, the apply should raise the conflict after a few attempts."""
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        await context.apply(CONFIG_MAPS, with_data(a="1"), owned=False)
+        with scene.always_busy(CONFIG_MAPS), pytest.raises(ApiError, match="409.*has been modified"):
+            await context.apply(CONFIG_MAPS, with_data(a="2"), owned=False)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "1"}
 
 
 async def test_unowned_apply_keeps_a_namesake(scene: Scene) -> None:
@@ -282,10 +307,10 @@ async def test_unowned_apply_keeps_a_users_first_key(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("cached", [True, False], ids=["cached", "no cache"])
-@pytest.mark.parametrize("owned", [True, False], ids=["owned", "unowned"])
+@pytest.mark.parametrize("options", [{}, {"owned": False}, {"adopt": True}], ids=["owned", "unowned", "adopt"])
 @every_attempt
 async def test_apply_keeps_a_new_child_of_another_parent(
-    scene: Scene, conflicts: int, owned: bool, cached: bool
+    scene: Scene, conflicts: int, options: dict[str, bool], cached: bool
 ) -> None:
     """When another parent adopts an unowned object just before any attempt, the apply should leave it alone."""
 
@@ -298,7 +323,7 @@ async def test_apply_keeps_a_new_child_of_another_parent(
             scene.after_conflicts(CONFIG_MAPS, conflicts, adopt),
             pytest.raises(ValueError, match=r"(was applied for|another controller:) \w+ b"),
         ):
-            await context.apply(CONFIG_MAPS, with_data(a="2"), owned=owned)
+            await context.apply(CONFIG_MAPS, with_data(a="2"), **options)
     stored = await scene.get(CONFIG_MAPS)
     assert (stored["data"], owners(stored)) == ({"b": "1"}, ["b"])
 

@@ -14,6 +14,7 @@ If the apply claims the object or has `take_fields_of`, it carries the base's re
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Sequence
 from functools import partial
 
@@ -45,6 +46,10 @@ _ATTEMPTS_WITH_PRECONDITION = 5
 
 It then relies on the read just before it, and on live reads of the owners. `Apply._may_drop_precondition` has the rule.
 """
+_MAX_ATTEMPTS = 20
+"""An apply that must keep its precondition raises the conflict after this many attempts."""
+_PAUSE_STEP_SECONDS = 0.1
+"""How much the longest pause grows with each of its further attempts. Random pauses keep competing parents apart."""
 
 
 class Apply(Verb):
@@ -187,13 +192,14 @@ class Apply(Verb):
             attempt.has_precondition = not self._may_drop_precondition(attempt)
 
     def _may_drop_precondition(self, attempt: Attempt) -> bool:
-        """Return whether the object is too busy for a precondition, and no concurrent write can make it someone else's."""
+        """Return whether the object is too busy for a precondition, and the apply is safe enough without one."""
         if attempt.retries < _ATTEMPTS_WITH_PRECONDITION or attempt.before is None:
             return False
         if self.reconcile.finalizing:
             return False  # the owner is terminating, so a live read of it would drop its reference
-        if self._spec.adopt or self._spec.shared:
+        if self._spec.shared:
             return True  # `check_lists` adds it again if a shared apply could take unseen fields
+        # Another parent may adopt any object that has no controller.
         return provenance.is_reconciled_or_its_child(self.reconcile, attempt.before)
 
     # ------------------------------------------------------------------ stage 2: detect a no-op
@@ -369,7 +375,15 @@ class Apply(Verb):
 
     def _may_take_unseen_fields(self, live: KubeObject) -> bool:
         """Return whether a forced shared apply could undo a change since `live` that the checks would have protected."""
-        return live.resource_version == self._common_change_version or atomic_values.may_be_in(self.body)
+        if live.resource_version == self._common_change_version or atomic_values.may_be_in(self.body):
+            return True
+        if provenance.is_reconciled_or_its_child(self.reconcile, live):
+            return False
+        if provenance.has_lasting_evidence(self.reconcile, live):
+            return False
+        # In any other object, only a restore is safe, and only of fields that no other client has set too.
+        last = self._if_same_apply(self._last_record(), live)
+        return last is None or bool(last.co_owned)
 
     def _is_another_managers(self, entry: managed_fields.Entry) -> bool:
         """Count our own edits too, because an edit that adds one item becomes the owner of everyone's items."""
@@ -487,6 +501,10 @@ class Apply(Verb):
         is_field_conflict = "FieldManagerConflict" in reasons and not was_create_only
         if "resourceVersion" in self._spec.preconditions and not is_field_conflict:
             raise error  # the caller's own precondition has failed, and it would fail again
+        if attempt.retries + 1 >= _MAX_ATTEMPTS:
+            raise error
+        if attempt.retries >= _ATTEMPTS_WITH_PRECONDITION:
+            await asyncio.sleep(random.uniform(0, _PAUSE_STEP_SECONDS * attempt.retries))
         live = await self._read()
         if live and is_another_object(self._uid, live.uid):
             return live  # `detect_noop` reports that it was recreated
