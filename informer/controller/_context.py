@@ -615,7 +615,8 @@ class Context:
 
         Raises:
             ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
-                deleted and recreated under the same name, or if its owner was deleted.
+                deleted and recreated under the same name, if its owner was deleted, or if it has changed between the
+                checks and the write in each of 20 attempts.
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, the object is someone else's or belongs to another controller,
                 its owner is in another namespace, or `shared` and `take_fields_of` are combined.
