@@ -6,6 +6,7 @@ import pytest
 
 from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs them here with the `scene` below
     Scene,
+    test_apply_gives_up_on_a_busy_object,
     test_apply_keeps_a_new_child_of_another_parent,
     test_common_change_keeps_an_edit,
     test_common_value_keeps_an_edited_owner,
