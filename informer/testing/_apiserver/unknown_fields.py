@@ -88,21 +88,24 @@ class FieldValidation:
         return {"Warning": header.removeprefix(", ")} if header else {}
 
     def validate_body(self, obj: Object) -> None:
-        """Handle the body of a POST or PUT."""
+        """Prune the body of a POST or PUT, or raise 400 if the request is strict."""
         unknown = self._introduced(obj)
         if unknown and self._mode == "Strict":
             raise api_errors.undecodable(self.served.resource, self.served.kind, _strict_error(unknown))
         self._prune(unknown, warn=True)
 
     def validate_patched(self, obj: Object) -> None:
-        """Handle the result of a patch. The error quotes the whole object, as it does for a real merge patch."""
+        """Prune the result of a patch, or raise 422 if the request is strict.
+
+        The error quotes the whole object, as a real server's does for a merge patch.
+        """
         unknown = self._introduced(obj)
         if unknown and self._mode == "Strict":
             raise api_errors.invalid_patch(f"{json.dumps(encode(obj).decode())}: {_strict_error(unknown)}")
         self._prune(unknown, warn=True)
 
     def validate_applied(self, obj: Object) -> None:
-        """Handle the body of a server-side apply, for which `fieldValidation` makes no difference."""
+        """Prune the body of a server-side apply, or raise 500. `fieldValidation` makes no difference here."""
         unknown = self._unknown_in(obj)
         if rejected := [one.path for one in unknown if one.fails_apply]:
             resource = self.served.resource
@@ -140,7 +143,10 @@ def _strict_error(unknown: list[_Unknown]) -> str:
 def _find(
     value: object, schema: Schema, steps: tuple[str | int, ...] = (), *, inside_preserved: bool = False
 ) -> Iterator[_Unknown]:
-    """Yield the undeclared fields of a value. A value of the wrong type is another mistake, so it is skipped."""
+    """Yield the undeclared fields of a value. A value of the wrong type is another mistake, so it is skipped.
+
+    `steps` is the value's path, and `inside_preserved` says whether a map above it preserves unknown fields.
+    """
     if isinstance(value, list) and isinstance(schema.get("items"), Mapping):
         items = {**schema["items"], PRESERVE: True} if schema.get(PRESERVE) else schema["items"]
         for index, item in enumerate(value):

@@ -49,7 +49,10 @@ It then relies on the read just before it, and on live reads of the owners. `App
 _MAX_ATTEMPTS = 20
 """An apply that must keep its precondition raises the conflict after this many attempts."""
 _PAUSE_STEP_SECONDS = 0.1
-"""How much the longest pause grows with each of its further attempts. Random pauses keep competing parents apart."""
+"""Before each attempt beyond `_ATTEMPTS_WITH_PRECONDITION`, an apply pauses for up to this long per earlier attempt.
+
+The pause is random, so that reconciles that compete for one object do not conflict again.
+"""
 
 
 class Apply(Verb):
@@ -185,7 +188,8 @@ class Apply(Verb):
         elif attempt.base is None:
             attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
         elif self._spec.mode is OwnershipMode.UNOWNED and self._spec.shared:
-            # Without force it only adds fields, and many parents do so at once. But no watch updates a remembered base.
+            # Many parents apply at once, so a precondition would often fail, and `_may_force` protects their fields.
+            # A remembered base needs one all the same, because no watch updates it.
             last = self._last_record()
             attempt.has_precondition = last is not None and attempt.base is last.uncached
         else:
