@@ -256,10 +256,11 @@ async def test_frequent_compaction_stops_neither_watch_nor_list(server: OwnServe
     await server.fill(cluster, widgets, namespace, MANY)
 
     compacted = 0
+    enough = asyncio.Event()  # the writers are not cancelled, because the server may store a cancelled write later
 
     async def compact() -> None:
         nonlocal compacted
-        while True:
+        while not enough.is_set():
             await change(
                 cluster, widgets, namespace, [12], [], to=time.monotonic_ns()
             )  # there must be something to forget
@@ -272,8 +273,8 @@ async def test_frequent_compaction_stops_neither_watch_nor_list(server: OwnServe
         await until(lambda: compacted >= wanted)
 
     async def write() -> None:
-        for to in range(1, 1000):
-            await change(cluster, widgets, namespace, range(2, 10), [], to=to)
+        while not enough.is_set():
+            await change(cluster, widgets, namespace, range(2, 10), [], to=time.monotonic_ns())
             await asyncio.sleep(0.1)
 
     async with informer_of(cluster, widgets) as seen:
@@ -285,10 +286,8 @@ async def test_frequent_compaction_stops_neither_watch_nor_list(server: OwnServe
                 assert api.statuses[410] >= 1, "its continue tokens did expire"
                 assert api.begun["list"] <= 3
         finally:
-            for one in trouble:
-                one.cancel()
-            ended = await asyncio.gather(*trouble, return_exceptions=True)
-        assert [type(one) for one in ended] == [asyncio.CancelledError] * 2, ended
+            enough.set()
+            await asyncio.gather(*trouble)
         await seen.in_step(cluster.client)
         assert seen.states[seen.states.index("live") :] == ["live"]
         assert seen.api.verbs["watch"] == 1

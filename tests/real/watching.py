@@ -145,7 +145,8 @@ class Followed:
         except TimeoutError:
             mine = self.versions
             wrong = sorted(key for key in mine.keys() | versions if mine.get(key) != versions.get(key))
-            raise AssertionError(f"{len(wrong)} objects differ, e.g. {wrong[:3]}; {self.informer.health}") from None
+            examples = [f"{key}: cached {mine.get(key)}, listed {versions.get(key)}" for key in wrong[:3]]
+            raise AssertionError(f"{len(wrong)} objects differ, e.g. {examples}; {self.informer.health}") from None
         await until(lambda: not self.informer.backlog)
         stored = {obj.key: obj.to_dict() for obj in self.informer.lister.list()}
         assert stored == there
