@@ -36,7 +36,8 @@ from informer._diagnosis.plan import Plan, is_named
 from informer._diagnosis.survey import Diagnosis, Survey, diagnose
 from informer._listerwatcher.storage_errors import is_storage_error
 from informer.checks._by_name import CheckOption
-from informer.checks._crd_schema import Schema, version_schema
+from informer.checks._crd_schema import version_schema
+from informer.checks._pruning import Schema
 
 
 async def run(options: argparse.Namespace) -> int:

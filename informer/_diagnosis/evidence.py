@@ -39,7 +39,8 @@ from informer._diagnosis.suspects import (
     values_at,
 )
 from informer.checks._by_name import CheckOption
-from informer.checks._crd_schema import INT_OR_STRING, Schema, types_of
+from informer.checks._crd_schema import INT_OR_STRING, types_of
+from informer.checks._pruning import Schema
 from informer.checks._value_types import RANGES
 
 _SURE = 2

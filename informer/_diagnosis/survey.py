@@ -27,7 +27,7 @@ from informer._diagnosis.findings import DOUBTS, Finding, Verdict
 from informer._diagnosis.suspects import Stance, SuspectField, Suspects, Trail, schema_of, values_at
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 from informer.checks._by_name import CheckOption
-from informer.checks._crd_schema import Schema
+from informer.checks._pruning import Schema
 
 # With these limits, the search for one error keeps fewer objects in memory than one LIST page of 500.
 _SAMPLE = 100

@@ -23,7 +23,8 @@ from informer.checks import _formats as formats
 from informer.checks import _openapi_formats as openapi_formats
 from informer.checks import _patterns as patterns
 from informer.checks._by_name import KINDS
-from informer.checks._crd_schema import Schema, schema_at, types_of
+from informer.checks._crd_schema import schema_at, types_of
+from informer.checks._pruning import Schema
 
 _TYPES = {b'"': "string", b"{": "object", b"[": "array", b"t": "boolean", b"f": "boolean", b"n": "null"}
 _OPENINGS = {"string": b'"', "number": b"-0123456789", "boolean": b"tf", "null": b"n"}

@@ -13,14 +13,13 @@ See "Specifying a structural schema" in the Kubernetes documentation.
 
 from __future__ import annotations
 
-import copy
 import json
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias, get_args
+from typing import TYPE_CHECKING, Any, get_args
 
 from attrs import define, field
 
@@ -30,16 +29,13 @@ from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer.checks import _openapi_formats as openapi_formats
+from informer.checks._pruning import EMBEDDED, PRESERVE, Schema, prune_and_default
 
 if TYPE_CHECKING:
     from informer.checks._patterns import Pattern
 
-Schema: TypeAlias = Mapping[str, Any]
-
 INT_OR_STRING = "x-kubernetes-int-or-string"
-EMBEDDED = "x-kubernetes-embedded-resource"
 LIST_TYPE = "x-kubernetes-list-type"
-PRESERVE = "x-kubernetes-preserve-unknown-fields"
 _RULES = "x-kubernetes-validations"
 _MEMBERS = ("items", "additionalProperties")
 _TYPE_META = ("apiVersion", "kind", "metadata")
@@ -358,34 +354,6 @@ class Translation:
                 self.unjudged.append(f"{where}: pattern {made.pop('pattern')!r}: {error}")
         if "format" in made and made["format"] in openapi_formats.UNJUDGED:
             self.unjudged.append(f"{where}: format {made.pop('format')!r}")
-
-
-def prune_and_default(value: Any, schema: Schema) -> None:
-    """Prune and default an object in place, as the API server does when it reads the object from etcd.
-
-    Unknown fields are removed unless the schema preserves them. Null fields are removed unless they are nullable,
-    which can take an object below `minProperties`. Absent fields then get their defaults.
-    """
-    if isinstance(value, MutableMapping):
-        properties, others = schema.get("properties", {}), schema.get("additionalProperties")
-        kept = _TYPE_META if schema.get(EMBEDDED) else ()
-        for name in list(value):
-            member = properties.get(name, others if isinstance(others, Mapping) else None)
-            if member is None:
-                if not schema.get(PRESERVE) and others is not True and name not in kept:
-                    del value[name]
-            elif value[name] is None and not member.get("nullable"):
-                del value[name]
-        for name, member in properties.items():
-            if name not in value and member.get("default") is not None:
-                value[name] = copy.deepcopy(member["default"])
-        for name, inner in value.items():
-            member = properties.get(name, others)
-            if isinstance(member, Mapping):
-                prune_and_default(inner, member)
-    elif isinstance(value, list) and isinstance(schema.get("items"), Mapping):
-        for item in value:
-            prune_and_default(item, schema["items"])
 
 
 def validator(schema: Schema) -> Any:

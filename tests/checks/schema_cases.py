@@ -82,6 +82,16 @@ SPEC_SCHEMA = {
         "cents": {"type": "number", "multipleOf": 0.01},
         "num": {"type": "integer", "minimum": 1, "exclusiveMinimum": True, "maximum": 9, "multipleOf": 3},
         "free": {"x-kubernetes-preserve-unknown-fields": True},
+        "freelist": {
+            "type": "array",
+            "x-kubernetes-preserve-unknown-fields": True,
+            "items": {"type": "object", "required": ["x"]},
+        },
+        "named": {
+            "type": "object",
+            "x-kubernetes-embedded-resource": True,
+            "properties": {"metadata": {"type": "object", "required": ["name"]}},
+        },
         "deep": {"type": "object", "default": {}, "properties": {"d": {"type": "integer", "default": 7}}},
     },
 }
@@ -92,6 +102,10 @@ _WITHOUT_REQ: list[tuple[object, list[str]]] = [
     ({"reqdef": None, "req": "a"}, []),
 ]
 _WITH_REQ: list[tuple[dict[str, object], list[str]]] = [
+    ({"freelist": [{"x": 1}]}, []),
+    ({"freelist": [{"y": 1}]}, ["spec.freelist[0].x"]),
+    ({"named": {"apiVersion": "v1", "kind": "A", "metadata": {"name": "a"}}}, []),
+    ({"named": {"apiVersion": "v1", "kind": "A", "metadata": {"namespace": "a"}}}, ["spec.named.metadata.name"]),
     ({"plain": None}, []),
     ({"plain": ""}, ["spec.plain"]),
     ({"plain": "äöüß"}, []),
