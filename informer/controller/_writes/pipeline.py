@@ -26,19 +26,20 @@ async def execute(verb: Verb) -> KubeObject | None:
     wait for earlier writes of this reconcile to the same object, share one time limit, and continue if the reconcile is
     cancelled (see `calls.py`).
     """
-    return await verb.reconcile.calls.run(verb.resource, verb.key, partial(_run_in_turn, verb), undo=verb.undo)
+    return await verb.reconcile.calls.run(verb.resource, verb.key, partial(_run, verb), undo=verb.undo)
 
 
-async def _run_in_turn(verb: Verb) -> KubeObject | None:
-    async with verb.turn():
+async def _run(verb: Verb) -> KubeObject | None:
+    unchanged = await verb.detect_noop_early()
+    if unchanged is not None:
+        return unchanged
+    if not verb.takes_turns:
+        return await _run_stages(verb)
+    async with verb.reconcile.writer.turn(verb.resource, verb.key):
         return await _run_stages(verb)
 
 
 async def _run_stages(verb: Verb) -> KubeObject | None:
-    unchanged = await verb.detect_noop_early()
-    if unchanged is not None:
-        return unchanged
-
     attempt = _plan(verb, await verb.choose_base(), retries=0)
     while True:
         try:

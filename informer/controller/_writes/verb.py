@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -121,9 +120,11 @@ class Verb(ABC):
         validates_fields: The server must reject a field that it would otherwise prune, because the library has guessed
             its key. A dict's unknown field is only pruned, because a CRD may lag behind its operator.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
+        takes_turns: The call waits for other reconciles' calls to the same object that also take turns.
     """
 
     subresource = ""
+    takes_turns = False
 
     def __init__(
         self,
@@ -164,10 +165,6 @@ class Verb(ABC):
         return [self._controller_reference]
 
     # ------------------------------------------------------------------ planning
-
-    def turn(self) -> AbstractAsyncContextManager[None]:
-        """Return a lock to hold during stages 2 to 5, if the call should not overlap with those of other reconciles."""
-        return nullcontext()
 
     async def detect_noop_early(self) -> KubeObject | None:
         """Return the object if the write is known to be a no-op before `choose_base`, which may cost a request."""

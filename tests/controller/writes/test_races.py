@@ -103,14 +103,14 @@ class Scene:
     # ------------------------------------------------------------------ the operator
 
     @asynccontextmanager
-    async def reconciling(self, parent: str, *cached: Resource) -> AsyncIterator[Context]:
-        """Start an operator, and yield the context of a reconcile that lasts as long as the block."""
-        contexts: asyncio.Queue[Context] = asyncio.Queue()
+    async def reconciling_all(self, names: str, *cached: Resource) -> AsyncIterator[list[Context]]:
+        """Start one operator, and yield the contexts of its reconciles of some parents, which last as long as the block."""
+        contexts = {name: asyncio.Queue[Context]() for name in names}
         ended = asyncio.Event()
 
         async def reconcile(obj: Any, context: Context) -> None:
-            if obj.name == parent:
-                contexts.put_nowait(context)
+            if obj.name in contexts:
+                contexts[obj.name].put_nowait(context)
                 await ended.wait()
 
         async with managing(nullcontext(self.api)) as manager:
@@ -119,9 +119,15 @@ class Scene:
             )
             manager.controller(parents, reconcile, workers=2).owns(*children)
             try:
-                yield await asyncio.wait_for(contexts.get(), 60)
+                yield [await asyncio.wait_for(queue.get(), 60) for queue in contexts.values()]
             finally:
                 ended.set()
+
+    @asynccontextmanager
+    async def reconciling(self, parent: str, *cached: Resource) -> AsyncIterator[Context]:
+        """Start an operator, and yield the context of a reconcile that lasts as long as the block."""
+        async with self.reconciling_all(parent, *cached) as (context,):
+            yield context
 
     async def apply(self, parent: str, resource: Resource, body: Any, **options: Any) -> None:
         """Apply an object in an operator process of its own."""
@@ -326,6 +332,36 @@ async def test_apply_keeps_a_new_child_of_another_parent(
             await context.apply(CONFIG_MAPS, with_data(a="2"), **options)
     stored = await scene.get(CONFIG_MAPS)
     assert (stored["data"], owners(stored)) == ({"b": "1"}, ["b"])
+
+
+@pytest.mark.parametrize("conflicts", range(6))
+async def test_only_one_parent_adopts_an_orphaned_child(scene: Scene, conflicts: int) -> None:
+    """When a child is orphaned just before any attempt and another parent applies it too, only one should succeed."""
+    theirs: list[asyncio.Task[Any]] = []
+    async with scene.reconciling_all("ab", CONFIG_MAPS) as (first, second):
+
+        async def orphan_and_adopt() -> None:
+            await scene.patch(CONFIG_MAPS, metadata={"ownerReferences": None})
+            await asyncio.sleep(0.2)  # for the cache
+            theirs.append(asyncio.create_task(second.apply(CONFIG_MAPS, with_data(b="1"), adopt=True)))
+            await asyncio.wait(theirs, timeout=0.3)
+
+        await first.apply(CONFIG_MAPS, with_data(a="1"))
+        with scene.after_conflicts(CONFIG_MAPS, conflicts, orphan_and_adopt):
+            await first.apply(CONFIG_MAPS, with_data(a="2"), adopt=True)
+        with pytest.raises(ValueError, match=r"another controller: \w+ a"):
+            await theirs[0]
+    stored = await scene.get(CONFIG_MAPS)
+    assert (stored["data"], owners(stored)) == ({"a": "2"}, ["a"])
+
+
+async def test_busy_child_is_updated(scene: Scene) -> None:
+    """When a child changes before every request, its parent's apply should still be stored."""
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        await context.apply(CONFIG_MAPS, with_data(a="1"))
+        with scene.always_busy(CONFIG_MAPS):
+            await context.apply(CONFIG_MAPS, with_data(a="2"))
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "2"}
 
 
 # ---------------------------------------------------------------------- JSON Patch

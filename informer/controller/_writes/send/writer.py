@@ -65,7 +65,6 @@ class Writer:
         blocking_rejected_at: When the server last rejected `blockOwnerDeletion`. `BlockOwnerDeletion` maintains this.
         readers: The readers of the models that were passed to `Context.get` or `Context.edit`.
         discovery: The discovery documents that `Context.resource_for` has read.
-        edit_locks: A lock for each object that is being edited. It disappears with the last call that uses it.
     """
 
     api: Transport
@@ -83,7 +82,7 @@ class Writer:
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)
     discovery: DiscoveryCache = Factory(lambda self: DiscoveryCache(self.api), takes_self=True)
-    edit_locks: WeakValueDictionary[ObjectId, asyncio.Lock] = Factory(WeakValueDictionary)
+    _turns: WeakValueDictionary[ObjectId, asyncio.Lock] = Factory(WeakValueDictionary)
     _warned: set[object] = Factory(set)
 
     def warn_once(self, text: str, same_as: object = None) -> None:
@@ -95,6 +94,10 @@ class Writer:
         if identity not in self._warned:
             self._warned.add(identity)
             _log.warning("manager %s: %s", self.name, text)
+
+    def turn(self, resource: Resource, key: str) -> asyncio.Lock:
+        """Return the lock that all reconciles share for an object. It disappears with the last call that uses it."""
+        return self._turns.setdefault(object_id(resource, key), asyncio.Lock())
 
     # ------------------------------------------------------------------ the caches
 

@@ -10,7 +10,6 @@ Unlike other verbs, an edit has no body until it has a base, and assumes nothing
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any
 
@@ -22,7 +21,6 @@ from informer.controller._writes.encode.change import Change
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.reconcile_writer import ReconcileWriter, may_have_been_stored
 from informer.controller._writes.send.request import patch_verb
-from informer.controller._writes.send.results import object_id
 from informer.controller._writes.verb import Attempt, Base
 from informer.controller._writes.verbs.ignored_fields import has_status_subresource
 from informer.controller._writes.verbs.patch import MergePatch
@@ -33,6 +31,7 @@ class Edit(MergePatch):
     """An edit of everything except the status."""
 
     retries_conflicts = True
+    takes_turns = True  # otherwise all concurrent edits but one would conflict, round after round
 
     def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, change: Change) -> None:
         super().__init__(reconcile, resource, key, {})
@@ -40,10 +39,6 @@ class Edit(MergePatch):
         self.validates_fields = True
         # The precondition and the error of a failed request that the server may have stored, or may still store.
         self._in_doubt: tuple[str, ApiError] | None = None
-
-    def turn(self) -> asyncio.Lock:
-        """Wait for other reconciles' edits of the object. Otherwise all but one would conflict, round after round."""
-        return self.reconcile.writer.edit_locks.setdefault(object_id(self.resource, self.key), asyncio.Lock())
 
     async def choose_base(self) -> Base:
         """Read the object. On a stale copy the function might raise or change nothing, which no precondition detects."""
