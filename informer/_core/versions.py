@@ -5,7 +5,7 @@ from __future__ import annotations
 
 def is_older(one: str, other: str) -> bool:
     """Return whether both resource versions are decimal numbers and `one` is lower than `other`."""
-    return is_decimal(one) and is_decimal(other) and (len(one), one) < (len(other), other)
+    return (len(one), one) < (len(other), other) and is_decimal(one) and is_decimal(other)
 
 
 def is_decimal(version: str) -> bool:

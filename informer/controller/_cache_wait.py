@@ -51,7 +51,8 @@ def is_unseen(informers: Sequence[SharedInformer[Any]], create: Write) -> bool:
 
 def _readable_scope(informer: SharedInformer[Any], write: Write) -> Scope[Any] | None:
     """Return the part of an informer from which a reconcile could read a stale state of a written object, if any."""
-    if (write.resource.group, write.resource.plural) != (informer.resource.group, informer.resource.plural):
+    watched = informer.resource
+    if write.resource.plural != watched.plural or write.resource.group != watched.group:
         return None
     scope = scope_of(informer, write.key.rpartition("/")[0])
     if scope is None or (not scope.cache.synced and scope.last_error is not None):

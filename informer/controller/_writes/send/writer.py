@@ -104,7 +104,11 @@ class Writer:
     def informers_of(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers that watch a resource."""
         plural = resource.plural  # comparing this first is much cheaper than comparing whole resources
-        return [one for one in self.informers() if one.resource.plural == plural and one.resource == resource]
+        return [
+            one
+            for one in self.informers()
+            if (watched := one.resource) is resource or (watched.plural == plural and watched == resource)
+        ]
 
     def cached(self, resource: Resource, key: str) -> KubeObject | None:
         """Return the newest state of an object in any synced cache, or None if no cache has it as a valid object."""
