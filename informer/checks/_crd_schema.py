@@ -38,6 +38,7 @@ INT_OR_STRING = "x-kubernetes-int-or-string"
 LIST_TYPE = "x-kubernetes-list-type"
 _RULES = "x-kubernetes-validations"
 _MEMBERS = ("items", "additionalProperties")
+_DROPPED_IF_EMPTY = ("anyOf", "enum", "oneOf", "type")
 _TYPE_META = ("apiVersion", "kind", "metadata")
 # The keywords that need no translation. `$ref` and `uniqueItems` are absent because the API server rejects them in a
 # CRD. `Translation._note` removes a `pattern` or `format` again if it is unsupported.
@@ -70,6 +71,7 @@ _EXPECTED: Mapping[str, Callable[[Any], str]] = {
     INT_OR_STRING: lambda _: "integer or string",
 }
 _REASONS = {
+    "additionalProperties": "has members that are not allowed",
     "maxItems": "too many items",
     "maxLength": "too long",
     "maxProperties": "too many members",
@@ -91,8 +93,13 @@ class SchemaCheck:
 
     Create it with `checks.schema`, which describes the argument and the exceptions.
 
-    It rejects two kinds of value that Kubernetes 1.34 accepts: an `int32` that is out of range, such as a large AS
-    number, and a value whose validity depends on an `unjudged` constraint inside `oneOf` or `not`.
+    It rejects a few values that Kubernetes 1.34 accepts:
+
+    - An `int32` that is out of range, such as a large AS number.
+    - A value whose validity depends on an `unjudged` constraint inside `oneOf` or `not`.
+    - A number that the server accepts only because it rounds, such as 0 for `minimum: 0.5`.
+    - An empty list in place of a string with a `format`.
+    - An empty or unknown field in the `metadata` of an embedded resource, if it violates the schema. The server drops it.
 
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
@@ -125,10 +132,10 @@ class SchemaCheck:
         return hash(self._name)
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """Yield the schema violations that the API server would report if the object were created now.
+        """Yield the schema violations that the API server would report if the object and its status were written now.
 
-        Neither `metadata` nor the constraints in `unjudged` are checked. If the CRD lacks the object's version, that
-        is the only problem reported.
+        The object's `apiVersion`, `kind` and `metadata`, Kubernetes' own rules for embedded metadata, and the constraints
+        in `unjudged` are not checked. If the CRD lacks the object's version, that is the only problem reported.
         """
         value = obj.to_dict()
         version = self._version_of(value)
@@ -252,7 +259,7 @@ def _require_shapes(schema: Schema, where: str) -> None:
 
 
 def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the root schema without `apiVersion`, `kind` and `metadata`, which the API server validates separately."""
+    """Return the root schema without `apiVersion`, `kind` and `metadata`, which are not checked."""
     _require_shapes(schema, "")
     own = {"apiVersion", "kind", "metadata"}
     properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in own}
@@ -328,7 +335,11 @@ class Translation:
             text = f"the schema at {where or 'its root'} must be a mapping, not {type(schema).__name__}"
             raise ValueError(text)  # noqa: TRY004 - a fault of the document, not of an argument
         _require_shapes(schema, where)
+        # The server drops these when it stores the CRD. In JSON Schema, an empty `enum` or `anyOf` rejects every value.
+        schema = {word: value for word, value in schema.items() if word not in _DROPPED_IF_EMPTY or value}
         made: dict[str, Any] = {word: schema[word] for word in _PLAIN if word in schema}
+        if schema.get(INT_OR_STRING):
+            made.pop("type", None)
         self._note(schema, made, where)
         if "properties" in schema:
             parts = schema["properties"].items()
@@ -338,6 +349,8 @@ class Translation:
                 made[word] = self(schema[word], f"{where}[*]" if word == "items" else where)
         if isinstance(schema.get("additionalProperties"), Mapping):
             made["additionalProperties"] = self(schema["additionalProperties"], f"{where}[*]")
+        elif schema.get("additionalProperties") is False:
+            made["additionalProperties"] = False
         for word in ("allOf", "anyOf", "oneOf"):
             if word in schema:
                 made[word] = [self(part, where) for part in schema[word]]
@@ -426,7 +439,8 @@ def _multiple_of(invalid: Any, _: Any, factor: float, value: Any, _schema: Schem
 
 
 def _enum(invalid: Any, _: Any, values: list[Any], value: Any, _schema: Schema) -> Iterator[Any]:
-    if not any(_same(value, one) for one in values):
+    # The API server matches null with no value, not even with a null in the list.
+    if value is None or not any(_same(value, one) for one in values):
         yield invalid("not one of the allowed values")
 
 

@@ -44,7 +44,7 @@ class UnknownField:
 
 
 def prune_and_default(value: Any, schema: Schema) -> None:
-    """Prune and default an object in place, as the API server does when it reads the object from etcd."""
+    """Prune and default an object in place, as the API server does before it validates the object."""
     for field in unknown_fields(value, schema):
         del field.parent[field.key]
     _default(value, schema)
@@ -53,17 +53,19 @@ def prune_and_default(value: Any, schema: Schema) -> None:
 def unknown_fields(
     value: object, schema: Schema, object_members: Mapping[str, Schema] = OBJECT_MEMBERS
 ) -> list[UnknownField]:
-    """Return the undeclared fields of a value. A part of the wrong type is another mistake, so it is skipped.
+    """Return the undeclared fields of a value. A value of the wrong type is skipped, because validation reports it.
 
     `object_members` has the schemas of the fields that every embedded resource has.
     """
 
     def in_value(value: object, schema: Schema, steps: Path, *, inside_preserved: bool) -> Iterator[UnknownField]:
-        if isinstance(value, list) and isinstance(schema.get("items"), Mapping):
-            items = {**schema["items"], PRESERVE: True} if schema.get(PRESERVE) else schema["items"]
+        items = schema.get("items") if schema else {}  # an empty schema declares no field at any depth
+        if isinstance(value, list) and isinstance(items, Mapping):
+            if schema.get(PRESERVE):  # on a list, this keyword applies to the items
+                items = {**items, PRESERVE: True}
             for index, item in enumerate(value):
                 yield from in_value(item, items, (*steps, index), inside_preserved=inside_preserved)
-        elif isinstance(value, dict) and schema.get("type", "object") == "object":
+        elif isinstance(value, dict) and (schema.get("type") or "object") == "object":
             yield from in_map(value, schema, steps, inside_preserved=inside_preserved or bool(schema.get(PRESERVE)))
 
     def in_map(value: dict[str, Any], schema: Schema, steps: Path, *, inside_preserved: bool) -> Iterator[UnknownField]:
@@ -87,23 +89,27 @@ def unknown_fields(
 
 
 def _default(value: Any, schema: Schema) -> None:
-    """Remove the null fields that are not nullable, and then give the absent fields their defaults.
+    """Give absent values and forbidden nulls their defaults, and remove the other forbidden nulls from maps.
 
-    The removal can take an object below `minProperties`.
+    The server does that before it validates, so an object with a null field can have fewer than `minProperties`.
     """
     if isinstance(value, dict):
         properties, others = schema.get("properties", {}), schema.get("additionalProperties")
-        for name in list(value):
-            member = properties.get(name, others)
-            if value[name] is None and isinstance(member, Mapping) and not member.get("nullable"):
-                del value[name]
         for name, member in properties.items():
             if name not in value and member.get("default") is not None:
                 value[name] = copy.deepcopy(member["default"])
-        for name, inner in value.items():
+        for name in list(value):
             member = properties.get(name, others)
             if isinstance(member, Mapping):
-                _default(inner, member)
+                value[name] = _defaulted(value[name], member)
+                if value[name] is None and not member.get("nullable"):
+                    del value[name]
     elif isinstance(value, list) and isinstance(schema.get("items"), Mapping):
-        for item in value:
-            _default(item, schema["items"])
+        value[:] = [_defaulted(item, schema["items"]) for item in value]
+
+
+def _defaulted(value: Any, schema: Schema) -> Any:
+    if value is None and not schema.get("nullable"):
+        value = copy.deepcopy(schema.get("default"))
+    _default(value, schema)
+    return value
