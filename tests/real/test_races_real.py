@@ -6,9 +6,11 @@ import pytest
 
 from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs them here with the `scene` below
     Scene,
+    test_apply_does_not_wait_for_an_edit,
     test_apply_gives_up_on_a_busy_object,
     test_apply_keeps_a_new_child_of_another_parent,
     test_busy_child_is_updated,
+    test_childs_controller_keeps_the_parents_fields,
     test_common_change_keeps_an_edit,
     test_common_value_keeps_an_edited_owner,
     test_intended_index_is_removed,

@@ -33,9 +33,9 @@ async def _run(verb: Verb) -> KubeObject | None:
     unchanged = await verb.detect_noop_early()
     if unchanged is not None:
         return unchanged
-    if not verb.takes_turns:
+    if not verb.turn_group:
         return await _run_stages(verb)
-    async with verb.reconcile.writer.turn(verb.resource, verb.key):
+    async with verb.reconcile.writer.turn(verb.turn_group, verb.resource, verb.key):
         return await _run_stages(verb)
 
 

@@ -120,11 +120,11 @@ class Verb(ABC):
         validates_fields: The server must reject a field that it would otherwise prune, because the library has guessed
             its key. A dict's unknown field is only pruned, because a CRD may lag behind its operator.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
-        takes_turns: The call waits for other reconciles' calls to the same object that also take turns.
+        turn_group: If set, the call takes turns with all reconciles' calls of that group to the same object.
     """
 
     subresource = ""
-    takes_turns = False
+    turn_group = ""
 
     def __init__(
         self,

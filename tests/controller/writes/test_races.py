@@ -364,6 +364,42 @@ async def test_busy_child_is_updated(scene: Scene) -> None:
     assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "2"}
 
 
+async def test_apply_does_not_wait_for_an_edit(scene: Scene) -> None:
+    """When another reconcile's edit of a child is stalled, the parent's apply should be stored meanwhile."""
+    async with scene.reconciling_all("ab", CONFIG_MAPS) as (parent, other):
+        await parent.apply(CONFIG_MAPS, with_data(a="1"))
+        with scene.before_writes(lambda: parent.apply(CONFIG_MAPS, with_data(a="2"))):
+            await other.edit(CONFIG_MAPS, "c", lambda obj: obj | {"data": obj["data"] | {"b": "1"}})
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "2", "b": "1"}
+
+
+@pytest.mark.parametrize("managed_fields", [True, False])
+async def test_childs_controller_keeps_the_parents_fields(scene: Scene, managed_fields: bool) -> None:
+    """When a second controller applies a label to a child that it reconciles, that should need `shared=True`."""
+    label = {"metadata": {"name": "c", "labels": {"checked": "yes"}}}
+    errors: asyncio.Queue[str] = asyncio.Queue()
+
+    async def reconcile_parent(_obj: Any, _context: Context) -> None:
+        pass
+
+    async def reconcile_child(obj: Any, context: Context) -> None:
+        if obj.name == "c":
+            try:
+                await context.apply(CONFIG_MAPS, label)
+            except ValueError as error:
+                await context.apply(CONFIG_MAPS, label, shared=True)
+                errors.put_nowait(str(error))
+
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1"))
+    async with managing(nullcontext(scene.api)) as manager:
+        for resource, reconcile in (scene.parents, reconcile_parent), (CONFIG_MAPS, reconcile_child):
+            informer = manager.factory.informer(resource, namespace=scene.namespace, managed_fields=managed_fields)
+            manager.controller(informer, reconcile)
+        assert "was applied for" in await asyncio.wait_for(errors.get(), 60)
+    stored = await scene.get(CONFIG_MAPS)
+    assert (stored["data"], owners(stored), stored["metadata"]["labels"]) == ({"a": "1"}, ["a"], {"checked": "yes"})
+
+
 # ---------------------------------------------------------------------- JSON Patch
 
 REMOVE = {"op": "remove", "path": "/spec/items/0"}

@@ -85,9 +85,7 @@ async def require_appliable(
 async def other_parent(reconcile: ReconcileWriter, obj: KubeObject, wanted: Sequence[Reference]) -> Reference | None:
     """Return an object's controller if other reconciles of the `Manager` are for it, and it is not a wanted owner."""
     controller = controller_of(references_of(obj))
-    if controller is None or is_reconciled_or_its_child(reconcile, obj):
-        return None
-    if controller["uid"] in {one["uid"] for one in wanted}:
+    if controller is None or controller["uid"] in {reconcile.uid, *(one["uid"] for one in wanted)}:
         return None
     group, kind, _, _ = identity(controller)
     for resource in reconcile.writer.reconciled_resources():
@@ -101,7 +99,8 @@ async def require_no_other_parent(
 ) -> None:
     """Raise if an apply would replace the one that the same field manager has made for another parent.
 
-    That would remove the other parent's fields and its owner reference, whatever the new body has.
+    That would remove the other parent's fields and its owner reference, whatever the new body has. The reconciled
+    object is no exception, because it may be the child of an object that another controller reconciles.
     """
     parent = await other_parent(reconcile, obj, wanted)
     if parent and parent["uid"] in owner_uids(obj, {manager}):

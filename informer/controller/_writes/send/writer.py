@@ -82,7 +82,7 @@ class Writer:
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)
     discovery: DiscoveryCache = Factory(lambda self: DiscoveryCache(self.api), takes_self=True)
-    _turns: WeakValueDictionary[ObjectId, asyncio.Lock] = Factory(WeakValueDictionary)
+    _turns: WeakValueDictionary[tuple[str, ObjectId], asyncio.Lock] = Factory(WeakValueDictionary)
     _warned: set[object] = Factory(set)
 
     def warn_once(self, text: str, same_as: object = None) -> None:
@@ -95,9 +95,9 @@ class Writer:
             self._warned.add(identity)
             _log.warning("manager %s: %s", self.name, text)
 
-    def turn(self, resource: Resource, key: str) -> asyncio.Lock:
-        """Return the lock that all reconciles share for an object. It disappears with the last call that uses it."""
-        return self._turns.setdefault(object_id(resource, key), asyncio.Lock())
+    def turn(self, group: str, resource: Resource, key: str) -> asyncio.Lock:
+        """Return the lock for one group of calls to an object. It disappears with the last call that uses it."""
+        return self._turns.setdefault((group, object_id(resource, key)), asyncio.Lock())
 
     # ------------------------------------------------------------------ the caches
 

@@ -65,8 +65,8 @@ class Apply(Verb):
     def __init__(self, reconcile: ReconcileWriter, spec: ApplySpec) -> None:
         owned = spec.mode is OwnershipMode.CONTROLLER
         super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
-        # Such an apply replaces another parent's, and may drop the precondition that would reveal that parent.
-        self.takes_turns = not spec.shared and (owned or bool(references_of(spec.body)))
+        if not spec.shared and (owned or references_of(spec.body)):
+            self.turn_group = "set owner"  # no parent may adopt a child during an apply that has no precondition
         self._spec = spec
         self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
         # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
@@ -205,7 +205,7 @@ class Apply(Verb):
             return False  # the owner is terminating, so a live read of it would drop its reference
         if self._spec.shared:
             return True  # `check_lists` adds it again if a shared apply could take unseen fields
-        if not self.takes_turns:
+        if not self.turn_group:
             return self.targets_reconciled_object
         # Another parent may adopt any object that has no controller, but only in its own turn.
         return provenance.is_reconciled_or_its_child(self.reconcile, attempt.before)

@@ -31,7 +31,7 @@ class Edit(MergePatch):
     """An edit of everything except the status."""
 
     retries_conflicts = True
-    takes_turns = True  # otherwise all concurrent edits but one would conflict, round after round
+    turn_group = "edit"  # otherwise all concurrent edits but one would conflict, round after round
 
     def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, change: Change) -> None:
         super().__init__(reconcile, resource, key, {})
