@@ -54,8 +54,15 @@ _SHAPES: Mapping[str, tuple[Any, str]] = {
     **{word: (int | float, "a number") for word in _PLAIN if word.startswith(("min", "max", "multiple"))},
 }
 
+
+def _one_of(values: list[Any]) -> str:
+    if not values:
+        return "no value"
+    return f"one of {', '.join(json.dumps(one) for one in values[:10])}{', …' * (len(values) > 10)}"
+
+
 _EXPECTED: Mapping[str, Callable[[Any], str]] = {
-    "enum": lambda value: f"one of {', '.join(json.dumps(one) for one in value[:10])}{', …' * (len(value) > 10)}",
+    "enum": _one_of,
     "maxItems": lambda value: f"at most {value} items",
     "maxLength": lambda value: f"at most {value} characters",
     "maxProperties": lambda value: f"at most {value} members",
@@ -97,7 +104,7 @@ class SchemaCheck:
 
     - An `int32` that is out of range, such as a large AS number.
     - A value whose validity depends on an `unjudged` constraint inside `oneOf` or `not`.
-    - A number that the server accepts only because it rounds, such as 0 for `minimum: 0.5`.
+    - A number that the server accepts only because it converts it, such as 0 for `minimum: 0.5`, or 97 for `enum: [a]`.
     - An empty list in place of a string with a `format`.
     - An empty or unknown field in the `metadata` of an embedded resource, if it violates the schema. The server drops it.
 
@@ -340,6 +347,8 @@ class Translation:
         made: dict[str, Any] = {word: schema[word] for word in _PLAIN if word in schema}
         if schema.get(INT_OR_STRING):
             made.pop("type", None)
+        if "enum" in made:  # the server rejects null even if it is listed
+            made["enum"] = [one for one in made["enum"] if one is not None]
         self._note(schema, made, where)
         if "properties" in schema:
             parts = schema["properties"].items()
@@ -439,8 +448,7 @@ def _multiple_of(invalid: Any, _: Any, factor: float, value: Any, _schema: Schem
 
 
 def _enum(invalid: Any, _: Any, values: list[Any], value: Any, _schema: Schema) -> Iterator[Any]:
-    # The API server matches null with no value, not even with a null in the list.
-    if value is None or not any(_same(value, one) for one in values):
+    if not any(_same(value, one) for one in values):
         yield invalid("not one of the allowed values")
 
 

@@ -45,6 +45,11 @@ def test_check_reports_the_fields_that_the_server_rejects(spec: object, expected
 @pytest.mark.parametrize(
     ("schema", "value", "text"),
     [
+        (
+            {**TEXT, "nullable": True, "enum": ["a", None]},
+            None,
+            'spec.f is null: not one of the allowed values (expected: one of "a")',
+        ),
         (TEXT, 5, "spec.f is 5: an integer, not a string (expected: string)"),
         ({"type": "integer"}, 1.5, "spec.f is 1.5: a number, not an integer (expected: integer)"),
         (TEXT | {"enum": ["a", "b"]}, "c", 'spec.f is "c": not one of the allowed values (expected: one of "a", "b")'),

@@ -392,10 +392,12 @@ async def test_childs_controller_keeps_the_parents_fields(scene: Scene, managed_
 
     await scene.apply("a", CONFIG_MAPS, with_data(a="1"))
     async with managing(nullcontext(scene.api)) as manager:
+        absent = manager.factory.informer(Resource(scene.parents.group, "v1", "absents"), optional=True)
+        manager.controller(absent, reconcile_parent)  # its kind cannot be looked up, which must not matter
         for resource, reconcile in (scene.parents, reconcile_parent), (CONFIG_MAPS, reconcile_child):
             informer = manager.factory.informer(resource, namespace=scene.namespace, managed_fields=managed_fields)
             manager.controller(informer, reconcile)
-        assert "was applied for" in await asyncio.wait_for(errors.get(), 60)
+        assert (await asyncio.wait_for(errors.get(), 60)).endswith("Pass shared=True, or use patch")
     stored = await scene.get(CONFIG_MAPS)
     assert (stored["data"], owners(stored), stored["metadata"]["labels"]) == ({"a": "1"}, ["a"], {"checked": "yes"})
 

@@ -83,13 +83,13 @@ async def require_appliable(
 
 
 async def other_parent(reconcile: ReconcileWriter, obj: KubeObject, wanted: Sequence[Reference]) -> Reference | None:
-    """Return an object's controller if other reconciles of the `Manager` are for it, and it is not a wanted owner."""
+    """Return an object's controller if the `Manager` reconciles that kind, unless it is this or a wanted owner."""
     controller = controller_of(references_of(obj))
     if controller is None or controller["uid"] in {reconcile.uid, *(one["uid"] for one in wanted)}:
         return None
     group, kind, _, _ = identity(controller)
     for resource in reconcile.writer.reconciled_resources():
-        if resource.group == group and (await reconcile.writer.kind_of(resource)).lower() == kind:
+        if resource.group == group and await reconcile.writer.kind_of.matches(resource, kind):
             return controller
     return None
 
@@ -105,9 +105,11 @@ async def require_no_other_parent(
     parent = await other_parent(reconcile, obj, wanted)
     if parent and parent["uid"] in owner_uids(obj, {manager}):
         await require_no_earlier_owner(reconcile, resource, obj)
+        # The parent would restore its child after `adopt=True`, so the two controllers would fight.
+        advice = ", or use patch" if obj.uid == reconcile.uid else " to only add fields, or adopt=True to replace them"
         raise ValueError(
             f"{resource} {obj.key} was applied for {parent['kind']} {parent['name']}, and this apply would remove those"
-            " fields and that owner. Pass shared=True to only add fields, or adopt=True to replace them"
+            f" fields and that owner. Pass shared=True{advice}"
         )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from informer._client.discovery import Discovery
 from informer._client.http.base import Transport
 from informer._codec.json_equality import canonical_json
-from informer._core.errors import not_served
+from informer._core.errors import ApiError, not_served
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource, built_in_kind
 
@@ -33,6 +33,15 @@ class KindLookup:
                 raise not_served(f"the server has no {resource}", reason="NotFound")
             self._kinds[resource] = kind
         return self._kinds[resource]
+
+    async def matches(self, resource: Resource, kind: str) -> bool:
+        """Return whether a resource has a kind, in any case. False if that is unknown because it is not installed."""
+        try:
+            return (await self(resource)).lower() == kind.lower()
+        except ApiError as error:
+            if error.status != 404:
+                raise
+            return False
 
     def with_type_meta(self, resource: Resource, obj: KubeObject) -> KubeObject:
         """Add `apiVersion` and `kind`, which the LIST items of built-in kinds lack (kubernetes#3030).

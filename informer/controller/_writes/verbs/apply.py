@@ -66,7 +66,8 @@ class Apply(Verb):
         owned = spec.mode is OwnershipMode.CONTROLLER
         super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
         if not spec.shared and (owned or references_of(spec.body)):
-            self.turn_group = "set owner"  # no parent may adopt a child during an apply that has no precondition
+            # These applies wait for each other, so that none adopts a child while another has dropped its precondition.
+            self.turn_group = "set owner"
         self._spec = spec
         self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
         # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
