@@ -23,7 +23,7 @@ from typing import Any, Self, TypeVar, cast
 from attrs import evolve
 
 from informer._client.announcements import listening
-from informer._client.connection import connect, open_lazy_client
+from informer._client.connection import open_lazy_client
 from informer._client.http.api_client import find_api_client
 from informer._client.http.base import CallsApi, Transport
 from informer._client.http.lazy_client import LazyTransport
@@ -285,10 +285,8 @@ class Manager:
     async def _connect(self) -> Transport:
         # Lazy is not the default. Under a CPU limit and without cached bytecode, importing kubernetes-asyncio in a
         # reconcile blocks the event loop for long enough that the leader loses its Lease.
-        if self._lazy_api:
-            sender, create_api_client = await self._stack.enter_async_context(open_lazy_client())
-            return LazyTransport(sender, create_api_client)
-        return find_api_client(await self._stack.enter_async_context(connect()))
+        sender, create_api_client = await self._stack.enter_async_context(open_lazy_client())
+        return LazyTransport(sender, create_api_client, create_now=not self._lazy_api)
 
     async def _end_run(self) -> None:
         """Stop a `run()` in another task. It would otherwise keep the Lease after the informers have stopped."""

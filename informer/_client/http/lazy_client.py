@@ -1,4 +1,4 @@
-"""The transport of `Manager(lazy_api=True)`, which swaps the small sender for an `ApiClient` on demand."""
+"""The transport of a `Manager` that connects by itself. It swaps the small sender for an `ApiClient` on demand."""
 
 from __future__ import annotations
 
@@ -16,18 +16,28 @@ class LazyTransport(Transport):
     """Forwards to a `Sender` until the program asks for an `ApiClient`, and to that client's adapter afterwards.
 
     Any header or wrapper that the program sets on the `ApiClient` therefore applies to the library's later requests.
-    `serialize` is not forwarded, so that whether a body is accepted does not depend on the swap.
+    Until then, the sender saves the CPU time that the client would spend on each request.
+
+    Args:
+        sender: The transport to begin with.
+        create_api_client: Creates the `ApiClient` on the sender's session.
+        create_now: Whether to create the client at once, instead of when the program asks for it.
     """
 
-    def __init__(self, sender: Transport, create_api_client: Callable[[], CallsApi]) -> None:
+    def __init__(self, sender: Transport, create_api_client: Callable[[], CallsApi], *, create_now: bool) -> None:
         self._current = self._sender = sender
         self._create_api_client = create_api_client
+        self._early_client = ApiClientTransport(create_api_client()) if create_now else None
 
     def for_program(self) -> CallsApi:
-        """Return the `ApiClient`, which the first call creates."""
+        """Return the `ApiClient`, and send all later requests through it."""
         if self._current is self._sender:
-            self._current = ApiClientTransport(self._create_api_client())
+            self._current = self._early_client or ApiClientTransport(self._create_api_client())
         return self._current.for_program()
+
+    def serialize(self, value: object) -> object:
+        """Use only a client that was created at once, so that whether a body is accepted does not depend on the swap."""
+        return (self._early_client or self._sender).serialize(value)
 
     @property
     def current(self) -> Transport:
