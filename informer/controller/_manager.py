@@ -110,7 +110,8 @@ class Manager:
             before.
         leader_election: True to elect one leader among all replicas, or a `LeaderElector` with your own settings.
             There is no default, because replicas that run with False would overwrite each other's changes.
-        api: The `ApiClient` to use. By default, the manager opens one with `informer.connect()`.
+        api: The `ApiClient` to use. By default, the manager opens one like `informer.connect()`, and sends its own
+            requests through it once the program has read `manager.api` or `factory.api_client`.
         lazy_api: If True and no `api` is passed, the `ApiClient` is only created when `manager.api` or
             `factory.api_client` is first read. An operator that reads neither, and does not use the `gcp` auth
             provider, never imports kubernetes-asyncio, and starts in about half the memory. That import blocks the

@@ -20,7 +20,7 @@ from informer._client.http.tracebacks import without_credentials
 
 # The same limit as kubernetes-asyncio's. Lists and watches do not count against it: see `http/pool.py`.
 _MAX_CONNECTIONS = 100
-# If a write names no field manager, as a cordon does not, the API server uses the text before the first slash. That
+# If a write names no field manager, as those of Leases do not, the API server uses the text before the first slash. That
 # text is the same as kubernetes-asyncio's, so that `managedFields` does not depend on which client has sent a write.
 _USER_AGENT = "OpenAPI-Generator/kube-informer/python"
 

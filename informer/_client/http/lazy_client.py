@@ -44,6 +44,11 @@ class LazyTransport(Transport):
         return self._current
 
     @property
+    def identity(self) -> object:
+        """The client, if it was created at once. The swap must not change this."""
+        return self._early_client.identity if self._early_client else self
+
+    @property
     def server(self) -> str:
         return self._current.server
 
