@@ -29,7 +29,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer.checks import _openapi_formats as openapi_formats
-from informer.checks._pruning import EMBEDDED, PRESERVE, Schema, prune_and_default
+from informer.checks._pruning import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema, prune_and_default
 
 if TYPE_CHECKING:
     from informer.checks._patterns import Pattern
@@ -39,7 +39,6 @@ LIST_TYPE = "x-kubernetes-list-type"
 _RULES = "x-kubernetes-validations"
 _MEMBERS = ("items", "additionalProperties")
 _DROPPED_IF_EMPTY = ("anyOf", "enum", "oneOf", "type")
-_TYPE_META = ("apiVersion", "kind", "metadata")
 # The keywords that need no translation. `$ref` and `uniqueItems` are absent because the API server rejects them in a
 # CRD. `Translation._note` removes a `pattern` or `format` again if it is unsupported.
 _PLAIN = (
@@ -155,7 +154,7 @@ class SchemaCheck:
             )
             return
         # These fields are never pruned, and keywords at the root, such as `minProperties`, count them.
-        kept = {name: value.pop(name) for name in _TYPE_META if name in value}
+        kept = {name: value.pop(name) for name in OBJECT_MEMBERS if name in value}
         prune_and_default(value, schema)
         value |= kept
         stored_values = fields.Values(obj.raw)
@@ -235,7 +234,7 @@ def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
     if schema.get(PRESERVE) or ("string" in types_of(schema) and not {"enum", "format", "pattern"} & schema.keys()):
         yield path
     for name, part in schema.get("properties", {}).items():
-        if path or name not in _TYPE_META:
+        if path or name not in OBJECT_MEMBERS:
             yield from open_places(part, (*path, name))
     for word in _MEMBERS:
         if isinstance(schema.get(word), Mapping):
@@ -268,9 +267,8 @@ def _require_shapes(schema: Schema, where: str) -> None:
 def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
     """Return the root schema without `apiVersion`, `kind` and `metadata`, which are not checked."""
     _require_shapes(schema, "")
-    own = {"apiVersion", "kind", "metadata"}
-    properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in own}
-    required = [name for name in schema.get("required") or () if name not in own]
+    properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in OBJECT_MEMBERS}
+    required = [name for name in schema.get("required") or () if name not in OBJECT_MEMBERS]
     return {**schema, "properties": properties, "required": required}
 
 

@@ -19,7 +19,7 @@ EMBEDDED: Final = "x-kubernetes-embedded-resource"
 PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
 ANYTHING: Final[Schema] = {PRESERVE: True}
 OBJECT_MEMBERS: Final[Mapping[str, Schema]] = dict.fromkeys(("apiVersion", "kind", "metadata"), ANYTHING)
-"""The fields that an embedded resource has, whatever its schema says about them."""
+"""The fields that every object and every embedded resource has, whatever its schema says about them."""
 
 
 @frozen
