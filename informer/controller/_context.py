@@ -620,7 +620,7 @@ class Context:
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, the object is someone else's or belongs to another controller,
                 its owner is in another namespace, or `shared` and `take_fields_of` are combined. Also raised if the
-                object being reconciled was applied as another object's child, and this apply would replace that one.
+                object being reconciled was applied as another object's child, and this apply would remove those fields.
             RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
                 is about to be garbage collected.
         """

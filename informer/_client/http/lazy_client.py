@@ -1,4 +1,4 @@
-"""The transport of a `Manager` that connects by itself. It swaps the small sender for an `ApiClient` on demand."""
+"""The transport of a `Manager` without `api=`. It switches from a `Sender` to an `ApiClient` on demand."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class LazyTransport(Transport):
 
     @property
     def identity(self) -> object:
-        """The client, if it was created at once. The swap must not change this."""
+        """The client if it was created at once, and otherwise this transport. It stays the same after the swap."""
         return self._early_client.identity if self._early_client else self
 
     @property

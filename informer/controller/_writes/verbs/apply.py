@@ -192,7 +192,7 @@ class Apply(Verb):
             attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
         elif self._spec.mode is OwnershipMode.UNOWNED and self._spec.shared:
             # Many parents apply at once, so a precondition would often fail, and `_may_force` protects their fields.
-            # A remembered base needs one all the same, because no watch updates it.
+            # A remembered base still needs one, because no watch updates it.
             last = self._last_record()
             attempt.has_precondition = last is not None and attempt.base is last.uncached
         else:
