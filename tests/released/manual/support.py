@@ -32,9 +32,8 @@ SCENARIOS = {}
 # The programs that import another one, which the manual tells the reader to save under this module name.
 IMPORTS = {
     "examples/test_teardown": {"teardown": "examples/teardown"},
-    "namespaces/main": {"machines": "examples/machines"},
+    "informer/run": {"machines": "examples/machines"},
     "testing/test_trouble": {"tutorial": "examples/tutorial"},
-    "throttle/test_a_blocked_node_is_retried_after_30_seconds": {"drains": "throttle/one_pass"},
     "tutorial/test_a_fixed_website_gets_its_config_map": {"tutorial": "examples/tutorial"},
 }
 FRAGMENT = "throttle/loop_with_timeouts"  # it is part of a function, so its scenario completes it

@@ -37,8 +37,8 @@ def test_every_program_has_a_scenario():
 
 def test_scenarios_import_only_public_names():
     """When a scenario imports a name from the library, the released API reference should list that name."""
-    reference = (HERE.parent / "reference-0.10.0.txt").read_text()
-    public = {line.split()[0] for line in reference.splitlines()}
+    references = HERE.parent.glob("reference-*.txt")
+    public = {line.split()[0] for reference in references for line in reference.read_text().splitlines()}
     modules = {name.rpartition(".")[0] for name in public}
     imported = {
         f"{node.module}.{alias.name}"

@@ -60,7 +60,7 @@ async def _(names):
                 POD_DISRUPTION_BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0, expected=2)
             )
             with pytest.raises(DrainError) as raised:
-                await names["retire"](["node-1", "node-2", "node-9"])
+                await names["retire"](["node-1", "node-2", "node-9"], timeout=60)
         assert all(name in str(raised.value) for name in ("shop/web-1", "node-9"))
 
 
@@ -163,6 +163,26 @@ async def _(names):
         assert evictions.evicted == ["shop/web-1"]
 
 
+@scenario("throttle/drain")
+async def _(names):
+    from kubernetes.config import new_client_from_config
+
+    # The deadline follows the program's own sleeps, which take no real time.
+    slept = []
+    names["time"] = SimpleNamespace(sleep=slept.append)
+    names["Deadline"] = SimpleNamespace(since=partial(names["Deadline"].since, clock=lambda: sum(slept)))
+    async with cluster() as (server, _api):
+        evictions = prepare(server)
+        block(server)
+        with new_client_from_config(os.environ["KUBECONFIG"]) as client:
+            drain = partial(names["drain"], names["CoreV1Api"](client), ["node-1"])
+            assert await asyncio.to_thread(drain, timeout=12) == {"node-1"}
+            assert len([one for one in server.requests if one.method == "POST"]) == 1
+            unblock(server)
+            assert await asyncio.to_thread(drain, timeout=600) == set()
+        assert (evictions.evicted, stored(server, NODES)["node-1"]["spec"]) == (["shop/web-1"], {"unschedulable": True})
+
+
 @scenario("throttle/evict_once")
 async def _(names):
     names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
@@ -223,18 +243,31 @@ async def _(names):
         assert stored(server, NODES)["node-1"]["status"]["conditions"][-1]["reason"] == "Drained"
 
 
+def drained(server):
+    """Return the status and the reason of the node's condition `Drained`."""
+    (condition,) = stored(server, NODES)["node-1"]["status"]["conditions"]
+    assert condition["type"] == "Drained"
+    return condition["status"], condition["reason"]
+
+
 @scenario("examples/maintenance")
 async def _(names):
     async with cluster() as (server, api):
         evictions = prepare(server, labels={"pool": "blue"})
+        block(server)
         server.add_resource(maintenances := names["MAINTENANCES"])
         server.create(maintenances, named("ops/a") | {"spec": {"nodeSelector": {"pool": "blue"}, "drainTimeout": "1h"}})
         async with running(names["run"](new_manager(api))):
             await asyncio.sleep(30)
-            assert stored(server, NODES)["node-1"]["metadata"]["annotations"][names["STATE"]] == "drained"
+            assert stored(server, NODES)["node-1"]["spec"] == {"unschedulable": True}
+            assert drained(server) == ("False", "DrainBlocked")
+            unblock(server)
+            await asyncio.sleep(30)
+            assert drained(server) == ("True", "Drained")
             server.delete(maintenances, "a", namespace="ops")
             await asyncio.sleep(30)
         assert (evictions.evicted, stored(server, NODES)["node-1"].get("spec", {})) == (["shop/web-1"], {})
+        assert drained(server) == ("False", "NotRequested")
 
 
 @scenario("examples/nodepools")
@@ -268,11 +301,11 @@ async def _(names):
         await retire_a_machine(server, switch_off)
 
 
-@scenario("namespaces/main")
+@scenario("informer/run")
 async def _(names):
     switch_off = mock.AsyncMock()
     async with cluster() as (server, api):
         server.add_resource(MACHINES)
         names.update(Manager=lambda *_, **__: new_manager(api), REGISTRY=CollectorRegistry())
-        async with running(names["main"](["a"], server.kubeconfig("a").parent, switch_off)):
+        async with running(names["run"](["a"], server.kubeconfig("a").parent, switch_off)):
             await retire_a_machine(server, switch_off)

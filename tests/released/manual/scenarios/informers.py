@@ -39,6 +39,7 @@ from tests.released.manual.support import (
     pod,
     running,
     scenario,
+    serving,
     source,
     websites,
 )
@@ -50,7 +51,7 @@ async def _(names):
         server.create(NODES, {"metadata": {"name": "node-1"}})
         names["connect"] = server.api_client
         await names["main"]()
-    assert names["printed"]
+    assert names["printed"] == ["3 1"]
 
 
 @scenario("informer/register")
@@ -62,18 +63,29 @@ async def _(names):
         server.patch(PODS, "web-1", {"metadata": {"labels": {"a": "b"}}}, namespace="shop")
         server.delete(PODS, "web-1", namespace="shop")
         await asyncio.sleep(1)
-    assert any("web-1" in line for line in names["printed"])
+    changes = [line for line in names["printed"] if "web-1" in line]
+    assert changes == ["added shop/web-1", "updated shop/web-1", "deleted shop/web-1"]
 
 
 @scenario("informer/index_pods")
 async def _(names):
     async with cluster() as (_server, api), InformerFactory(api) as factory:
         pods = factory.informer(PODS)
-        by_node, by_owner = names["index_pods"](pods)
+        by_node = names["index_pods"](pods)
         await factory.wait_for_sync(timeout=10)
         assert sorted(one.name for one in by_node["node-1"]) == ["agent", "web-1"]
-        assert [one.name for one in by_owner["uid-of-DaemonSet"]] == ["agent"]
-        assert [one.name for one in pods.lister.by_index("image", "img:web-2")] == ["web-2"]
+        assert [one.name for one in pods.lister.by_index("node", "node-2", require_complete=True)] == ["web-2"]
+
+
+@scenario("informer/reference_problem")
+async def _(names):
+    async with serving(CONFIG_MAPS) as (server, api), InformerFactory(api) as factory:
+        server.create(CONFIG_MAPS, named("shop/dark"))
+        problem = partial(names["reference_problem"], factory.informer(CONFIG_MAPS, namespace="shop").lister)
+        await factory.wait_for_sync(timeout=10)
+        assert problem("shop", "dark") is None
+        assert problem("shop", "light") == "shop/light does not exist"
+        assert problem("blog", "dark") == "the namespace blog is not watched"
 
 
 @scenario("connecting/count_pods")
@@ -274,6 +286,21 @@ async def _(names):
         await asyncio.sleep(1)
         assert len(pods.lister) == 4
     assert len(seen) >= 4
+
+
+@scenario("degraded_mode/main")
+async def _(names):
+    async with cluster() as (server, _api), running(names["main"]()):
+        add_pools(server)
+        await asyncio.sleep(1)
+        assert sorted(names["printed"]) == [
+            "quarantined clusters/pool-c",
+            "serving clusters/pool-a",
+            "serving clusters/pool-b",
+        ]
+        server.patch(NODEPOOLS, "pool-c", {"spec": {"nodeDrainTimeout": "10m"}}, namespace="clusters")
+        await asyncio.sleep(1)
+    assert names["printed"][3:] == ["serving clusters/pool-c"]
 
 
 @scenario("degraded_mode/set_known_bad")

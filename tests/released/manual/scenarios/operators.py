@@ -293,10 +293,10 @@ async def _(names):
         assert stored(server, CONFIG_MAPS)["a-site"]["data"] == {"theme": "dark"}
 
 
-@scenario("ownership/register")
+@scenario("writes/add_route_controller")
 async def _(names):
     async with websites() as (server, _api), managing(server.api_client()) as manager:
-        names["register"](manager)
+        names["add_route_controller"](manager)
         await asyncio.sleep(5)
         assert [route["data"] for route in server.objects(CONFIG_MAPS)] == [{"domain": "a.test"}]
         server.delete(WEBSITES, "a", namespace="shop")

@@ -26,7 +26,7 @@ async def reconcile(website: Website, context: Context) -> None:
         "metadata": {"name": website.metadata.name},
         "data": {"domain": website.spec.domain, "refresh": website.spec.refresh},
     }
-    await context.apply(CONFIG_MAPS, config_map, adopt=False)  # server-side apply
+    await context.apply(CONFIG_MAPS, config_map)  # server-side apply
 
 
 async def operate() -> None:

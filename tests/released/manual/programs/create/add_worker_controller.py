@@ -1,5 +1,5 @@
 from informer import KubeObject, Resource
-from informer.controller import Context, Manager, RetryError
+from informer.controller import Context, Manager
 from informer.resources import PODS
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
@@ -10,8 +10,6 @@ def add_worker_controller(manager: Manager) -> None:
     pods = manager.factory.informer(PODS, label_selector=LABEL)
 
     async def reconcile(website: KubeObject, context: Context) -> None:
-        if pods.health.state != "live":
-            raise RetryError("the cache of pods may be out of date", delay=10)
         workers = []
         for pod in pods.lister.list(
             namespace=website.namespace,

@@ -18,7 +18,7 @@ async def apply(manifest: dict[str, Any], context: Context) -> None:
         metadata.pop("namespace", None)  # some charts set it on every object
     namespace = metadata.get("namespace") or context.namespace
     owned = resource.namespaced and namespace == context.namespace
-    await context.apply(resource, manifest, owned=owned, adopt=False)
+    await context.apply(resource, manifest, owned=owned)
 
 
 def register(manager: Manager) -> None:

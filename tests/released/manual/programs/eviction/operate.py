@@ -8,7 +8,7 @@ DRAIN = "example.test/drain"
 
 async def operate(manager: Manager) -> None:
     async def reconcile(node: KubeObject, context: Context) -> Requeue:
-        context.check_leader()
+        context.check_leader()  # the Drainer does not check this itself
         progress = await drainer.step(node.name)
         await context.patch({"metadata": {"annotations": {DRAIN: progress.message}}})
         return progress.requeue

@@ -1,12 +1,11 @@
 """A garbage collector that deletes cloud machines whose NodePool no longer exists.
 
-Deleting orphans is only safe if the collector can see every owner, so it takes three
+Deleting orphans is only safe if the collector can see every owner, so it takes two
 precautions:
 
 * It reads with `require_complete=True`, which raises if a NodePool is quarantined or
-  could not be identified.
-* It does nothing unless the informer is live, because the cache could be far behind.
-* Even a live cache lags slightly, so it asks the API server before each deletion.
+  could not be identified, and if the cache could be far behind.
+* Even a complete cache lags slightly, so it asks the API server before each deletion.
 """
 
 from __future__ import annotations
@@ -18,7 +17,13 @@ from typing import Any, Protocol
 from attrs import frozen
 from kubernetes_asyncio.client import ApiClient, CustomObjectsApi
 
-from informer import IncompleteError, KubeObject, Resource, SharedInformer
+from informer import (
+    IncompleteError,
+    KubeObject,
+    NotSyncedError,
+    Resource,
+    SharedInformer,
+)
 
 log = logging.getLogger("collector")
 
@@ -48,20 +53,12 @@ class Cloud(Protocol):
 async def collect(
     api: ApiClient, pools: SharedInformer[KubeObject], cloud: Cloud
 ) -> Sequence[Machine]:
-    """Delete orphaned machines and return them, if the cache is complete and live."""
+    """Delete orphaned machines and return them, if the cache is complete."""
     # List the machines first, so that each is older than our view of the NodePools.
     machines = await cloud.machines()
-    health = pools.health
-    if health.state != "live":
-        log.warning(
-            "nothing is collected: the cache of pools is %s (%s)",
-            health.state,
-            health.last_error,
-        )
-        return []
     try:
         orphans = _without_owner(pools.lister.list(require_complete=True), machines)
-    except IncompleteError as error:
+    except (IncompleteError, NotSyncedError) as error:
         log.warning("nothing is collected: %s", error)
         return []
     removed = []

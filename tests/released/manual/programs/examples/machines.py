@@ -15,6 +15,9 @@ with an `emptyDir` volume, and other errors are logged. If the Node is unreachab
 its cluster is gone for good, switch the machine off yourself. Then remove
 `spec.nodeName`. If the operator no longer manages that namespace, remove the finalizer.
 
+Cordon all the Nodes first if you delete several Machines, or their pods can move to
+each other's Nodes and be evicted again.
+
 In a workload cluster, the operator needs the RBAC permissions for a drain, including
 those for volumes. In the management cluster, it needs to `get`, `list`, `watch` and
 `patch` Machines, to `create` and `patch` Events and, for leader election, to `create`,
@@ -25,16 +28,8 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from eviction import Drainer
-from informer import (
-    ApiListerWatcher,
-    InformerFactory,
-    KubeObject,
-    ListOptions,
-    QuarantinedObject,
-    Resource,
-)
+from informer import InformerFactory, KubeObject, QuarantinedObject, Resource
 from informer.controller import Context, Manager, Requeue
-from informer.resources import VOLUME_ATTACHMENTS
 
 MACHINES = Resource("example.test", "v1", "machines", kind="Machine")
 Machine = KubeObject | QuarantinedObject
@@ -64,12 +59,6 @@ def manage_machines(
         context.check_leader()
         # Pass no deadline, because the requeue would be DONE once it has expired.
         progress = await drainer.step(node)
-        if progress.requeue == Requeue.DONE:
-            # Without permission to list VolumeAttachments, a drain overlooks volumes
-            # that are still detaching. This list then raises, so the machine stays on.
-            await attachments.list(ListOptions(limit=1))
-            context.check_leader()
-            progress = await drainer.step(node)  # a pod may have arrived meanwhile
         if not progress.done:
             context.event("NotDrained", progress.message, warning=progress.failed)
         return progress.requeue
@@ -99,4 +88,3 @@ def manage_machines(
     controller = manager.controller(machines, reconcile, name=f"machines-{namespace}")
     controller.finalizer("example.test/drain", retire)
     drainer = Drainer(workload, wake=wake, strict=True)
-    attachments = ApiListerWatcher(workload.api_client, VOLUME_ATTACHMENTS)

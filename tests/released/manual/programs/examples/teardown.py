@@ -1,19 +1,54 @@
-"""A controller without a Manager that drains the nodes of terminating NodePools.
+r"""A controller without a Manager that drains the nodes of terminating NodePools.
 
 HyperShift keeps a NodePool's nodes and pods in a separate, hosted cluster, so it needs
 `--hosted-kubeconfig FILE`. Without that flag, the NodePools' own cluster is drained.
 
-Pods are evicted until the NodePool's `nodeDrainTimeout` has passed since its deletion.
+Pods are evicted until the NodePool's `nodeDrainTimeout` has passed since their node's
+drain began. An annotation on the node stores that time, so that it survives a restart.
 The nodes of an invalid or known-bad NodePool are left alone. An unmanaged pod or an
 `emptyDir` volume stops its node's drain, unless you let `pods_to_evict` accept it.
 Another controller must hold each NodePool with a finalizer, and remove its machines.
-Each eviction is logged at INFO. A pod that tolerates the cordon can return to its node
-and be evicted in every pass; use a `Drainer` for such pods.
+Each eviction is logged at INFO.
 
 Run `python teardown.py NAMESPACE [KNOWN_BAD_KEY ...]`, and stop it with Ctrl-C. It
 needs the RBAC permissions `list` and `watch` on NodePools. In the nodes' cluster, it
 needs `list` and `watch` on nodes and pods, `patch` on nodes, and `create` on
 `pods/eviction`. Run one replica, as there is no leader election.
+
+To try it, use a disposable cluster, because it cordons nodes and evicts pods in your
+current kubeconfig context. In a checkout where the library is installed, open a new
+terminal, and start a local control plane (see CONTRIBUTING.md for what it needs):
+
+    demo=$(mktemp -d)
+    export KUBECONFIG="$demo/kubeconfig" PATH="$demo/bin:$PATH"
+    python -m tests.controlplane start "$demo"
+
+Create three NodePools with four nodes, and delete the NodePools, which a finalizer
+keeps in Terminating. If the cluster has HyperShift's CRD, nothing is changed:
+
+    kubectl create -f docs/examples/demo_nodepools.crd.yaml &&
+      kubectl wait --for=condition=Established crd/nodepools.hypershift.openshift.io &&
+      kubectl create -f docs/examples/demo.objects.yaml &&
+      kubectl -n teardown-demo rollout status statefulset --timeout=2m &&
+      kubectl -n teardown-demo delete --all --wait=false \
+        nodepools.hypershift.openshift.io
+
+Start the controller:
+
+    python docs/examples/teardown.py teardown-demo teardown-demo/demo-known-bad
+
+It leaves the nodes of the invalid and the known-bad NodePool alone, drains demo-node-3,
+and retries the eviction that a PodDisruptionBudget blocks every 30 seconds:
+
+    INFO watching the NodePools in teardown-demo
+    ERROR NodePool teardown-demo/demo-invalid is terminating, … spec.nodeDrainTimeout …
+    ERROR NodePool teardown-demo/demo-known-bad is terminating, … known-bad keys. …
+    INFO demo-node-3: evicted teardown-demo/web-0
+    WARNING demo-node-4: 1 pod not evicted: teardown-demo/db-0 (disruption budget db …
+
+Press Ctrl-C, remove the control plane, and close the terminal:
+
+    python -m tests.controlplane stop "$demo" && rm -r "$demo"
 """
 
 import argparse
@@ -26,6 +61,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
+from kubernetes_asyncio.client import ApiClient, CoreV1Api
+
 import eviction
 import informer
 from eviction import Deadline, EvictionThrottle, PassResults, Requeue
@@ -34,6 +71,7 @@ from informer.resources import NODES, PODS
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 POOL = "hypershift.openshift.io/nodePool"
+SINCE = "example.test/teardown-since"  # "<the NodePool's UID> <a time>"
 IDLE_SECONDS = 10  # the longest pause between two passes
 Drain = Callable[[KubeObject, Deadline], Awaitable[Requeue]]
 log = logging.getLogger("teardown")
@@ -51,6 +89,12 @@ class NodePool:
     spec: Spec
 
 
+def drain_start(node: KubeObject, pool: NodePool) -> datetime | None:
+    """Return when the node's drain began, ignoring a drain for an earlier NodePool."""
+    uid, _, since = node.metadata.annotations.get(SINCE, "").partition(" ")
+    return datetime.fromisoformat(since) if uid == pool.metadata.uid else None
+
+
 async def one_pass(
     pools: Lister[NodePool],
     nodes: Lister[KubeObject],
@@ -65,8 +109,7 @@ async def one_pass(
         with results.collect(node.name) as report:  # an error stops only this node
             pool = valid_pools.get(node.metadata.labels[POOL])
             if pool and pool.metadata.deletion_timestamp:
-                # The server stores the start, so a restart does not move the deadline.
-                started_at = datetime.fromisoformat(pool.metadata.deletion_timestamp)
+                started_at = drain_start(node, pool) or now()
                 timeout = pool.spec.node_drain_timeout
                 deadline = Deadline.since(started_at, timeout, now=now(), clock=clock)
                 report(await drain(node, deadline))
@@ -75,19 +118,17 @@ async def one_pass(
         for node in nodes.list():
             # After a second, a slow node continues while the next one starts.
             await asyncio.wait([visits.create_task(visit(node))], timeout=1)
-    for name, error in results.errors.items():
-        log.warning("%s: %s: %s", name, type(error).__name__, error)
     results.add("new work", Requeue.after(IDLE_SECONDS))
     return results.requeue  # the earliest one
 
 
 async def run(
-    api: informer.CallsApi,
+    api: ApiClient,
     namespace: str,
     known_bad: set[str],
     now: Callable[[], datetime] = utc_now,
     *,
-    hosted: informer.CallsApi | None = None,
+    hosted: ApiClient | None = None,
 ) -> None:
     hosted = hosted or api  # the cluster of the nodes and pods
     source = ApiListerWatcher(api, NODEPOOLS, namespace=namespace)
@@ -101,8 +142,18 @@ async def run(
     timed_out: set[str] = set()  # the UIDs of the nodes whose timeout has been logged
 
     async def drain(node: KubeObject, deadline: Deadline) -> Requeue:
-        if not node.get("spec", {}).get("unschedulable"):
+        pool = pools.lister.get(node.metadata.labels[POOL], namespace=namespace)
+        if not pool.metadata.deletion_timestamp:
+            return Requeue.DONE  # the NodePool has been recreated during this pass
+        has_begun = drain_start(node, pool) is not None
+        if not has_begun or not node.get("spec", {}).get("unschedulable"):
             await eviction.cordon(hosted, node.name)
+            if not has_begun:
+                since = {SINCE: f"{pool.metadata.uid} {now().isoformat()}"}
+                patch = {"metadata": {"annotations": since}}
+                await CoreV1Api(hosted).patch_node(
+                    node.name, patch, _request_timeout=30
+                )
             return Requeue.NOW  # cordon the other nodes before these pods move
         remaining = eviction.pods_to_evict(by_node[node.name])
         if deadline.expired:
@@ -117,8 +168,6 @@ async def run(
         for attempt in result.results:
             if attempt.outcome is eviction.Outcome.EVICTED:
                 log.info("%s: evicted %s", node.name, attempt.pod.key)
-        if result.blocked:
-            log.warning("%s", result.message)
         return result.requeue
 
     async with pools, nodes, pods:

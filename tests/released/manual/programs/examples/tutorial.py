@@ -32,7 +32,7 @@ async def reconcile(website: Website, context: Context) -> None:
         "metadata": {"name": f"{website.metadata.name}-site"},
         "data": {"site.conf": f"server_name {domain}; refresh {seconds:.0f};"},
     }
-    await context.apply(CONFIG_MAPS, config_map, adopt=False)
+    await context.apply(CONFIG_MAPS, config_map)
     ready = Condition("Ready", status=True, reason="Published")
     await context.patch_status({"domain": domain}, ready)
 

@@ -1,3 +1,5 @@
+import asyncio
+
 from informer import InformerFactory, connect
 from informer.resources import NODES, PODS
 
@@ -8,3 +10,7 @@ async def main() -> None:
         nodes = factory.informer(NODES)
         await factory.wait_for_sync(timeout=60)
         print(len(pods.lister), len(nodes.lister))
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -1,4 +1,4 @@
-from informer import KubeObject, NotFoundError, Resource
+from informer import KubeObject, NotFollowedError, NotFoundError, Resource
 from informer.controller import Condition, Context, Manager
 from informer.resources import CONFIG_MAPS
 
@@ -17,7 +17,7 @@ def watch_themes(manager: Manager) -> None:
     async def reconcile(website: KubeObject, context: Context) -> None:
         try:
             colour = themes.lister[theme_key(website)]["data"]["colour"]
-        except NotFoundError:
+        except (NotFoundError, NotFollowedError):
             missing = Condition("Ready", False, "ThemeMissing")
             await context.patch_status({"colour": None}, missing)
         else:

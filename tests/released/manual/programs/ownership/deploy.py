@@ -12,8 +12,10 @@ async def deploy(
     replicas: int | None,  # None while an autoscaler is in charge.
 ) -> None:
     name = body["metadata"]["name"]
-    exists = f"{context.namespace}/{name}" in deployments.lister
-    if replicas is not None and exists:
+    stored = deployments.lister.get(f"{context.namespace}/{name}", None)
+    owners = stored.metadata.owner_references if stored else ()
+    is_ours = any(one.controller and one.uid == context.object.uid for one in owners)
+    if replicas is not None and is_ours:
         scale = {"metadata": {"name": name}, "spec": {"replicas": replicas}}
         await context.apply(DEPLOYMENTS, scale, shared=True, adopt=False)
-    await context.apply(DEPLOYMENTS, body, adopt=False)
+    await context.apply(DEPLOYMENTS, body)

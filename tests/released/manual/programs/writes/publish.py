@@ -9,7 +9,7 @@ async def publish(website: KubeObject, context: Context) -> None:
         raise TerminalError("spec.domain is not set")
 
     body = {"metadata": {"name": website.name}, "data": {"domain": domain}}
-    await context.apply(CONFIG_MAPS, body, adopt=False)
+    await context.apply(CONFIG_MAPS, body)
 
     ready = Condition("Ready", True, "Published")
     await context.patch_status({"domain": domain}, ready)

@@ -16,11 +16,12 @@ async def reconcile(website: KubeObject, context: Context) -> None:
         },
         "data": {"domain": website["spec"]["domain"]},
     }
-    await context.apply(CONFIG_MAPS, route, owned=False, adopt=False)
+    await context.apply(CONFIG_MAPS, route, owned=False)
 
 
 async def clean_up(website: KubeObject | QuarantinedObject, context: Context) -> None:
-    await context.delete(CONFIG_MAPS, f"route-{website.uid}", namespace=GATEWAY)
+    name = f"route-{website.uid}"
+    await context.delete(CONFIG_MAPS, name, namespace=GATEWAY, foreign=False)
 
 
 def website_keys(route: KubeObject) -> list[str]:
@@ -28,7 +29,7 @@ def website_keys(route: KubeObject) -> list[str]:
     return [key] if key else []
 
 
-def register(manager: Manager) -> None:
+def add_route_controller(manager: Manager) -> None:
     routes = manager.factory.informer(CONFIG_MAPS, namespace=GATEWAY)
     controller = manager.controller(manager.factory.informer(WEBSITES), reconcile)
     controller.watches(routes, website_keys)

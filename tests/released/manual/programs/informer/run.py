@@ -9,7 +9,7 @@ from informer import InformerFactory, InformerOptions, connect
 from informer.controller import Manager
 
 
-async def main(namespaces: list[str], directory: Path, switch_off: SwitchOff) -> None:
+async def run(namespaces: list[str], directory: Path, switch_off: SwitchOff) -> None:
     async def add_cluster(namespace: str) -> None:
         api = await stack.enter_async_context(connect(directory / namespace))
         options = InformerOptions(name=namespace, registry=REGISTRY)
