@@ -15,7 +15,6 @@ Requeue(delay=10.0)
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -25,7 +24,7 @@ from attrs import field, frozen
 
 from eviction._decide.arguments import require_clock, require_instance
 from eviction._decide.requeue import Requeue, soonest
-from eviction._decide.seconds import at_least
+from eviction._decide.seconds import seconds
 
 # An event loop can fire a timer early by up to its clock's resolution. Treat a deadline that is this close as expired.
 # That does not cover coarser timers: uvloop can fire about a millisecond early, so the pass that was scheduled for the
@@ -37,7 +36,7 @@ _MAX_OVERDUE_DELAY_SECONDS: Final = 30.0
 
 @frozen
 class Deadline:
-    """The time by which a drain must finish. Create one with `Deadline.since`; a plain `Deadline()` never expires.
+    """The time by which a drain must finish. Create one with `since` or `at`; a plain `Deadline()` never expires.
 
     For ten minutes from now, write `Deadline.since(datetime.now(UTC), 600)`. Create that deadline only once for a
     drain, because a new one in each reconcile would start the ten minutes again.
@@ -85,27 +84,52 @@ class Deadline:
             started_at: The start time, with a time zone. None means that the work has not started, so the deadline
                 never expires. If the start is in the future because of clock skew, the full timeout remains.
             timeout: The time allowed, in seconds or as a timedelta. With None, the deadline never expires.
-            zero: What a timeout of zero means. kubectl and Cluster API treat it as "unlimited". With "expired", a
-                negative timeout is accepted too, so that it can be the time that is left until some moment.
+            zero: What a timeout of zero means. kubectl and Cluster API treat it as "unlimited".
             now: The current time, with a time zone. The default is the system's time.
             clock: A function that returns monotonic time in seconds. It measures the time that passes after this
                 call.
 
         Raises:
-            ValueError: A datetime has no time zone, the timeout is not finite, the timeout is negative although
-                zero means "unlimited", or `zero` has an unknown value.
+            ValueError: A datetime has no time zone, the timeout is negative or not finite, or `zero` has an unknown
+                value.
             TypeError: `started_at` or `now` is not a datetime, but for example a number or a string.
         """
         if zero not in ("unlimited", "expired"):
             raise ValueError(f'zero must be "unlimited" or "expired", not {zero!r}')
-        lowest = 0.0 if zero == "unlimited" else -math.inf
-        limit = None if timeout is None else at_least(lowest, timeout, "the timeout of Deadline.since")
+        limit = None if timeout is None else seconds(timeout, "the timeout of Deadline.since")
+        if limit is not None and limit < 0:  # users write -1 for "never", so it must not count as expired
+            raise ValueError(
+                f"the timeout of Deadline.since must be at least 0, not {timeout!r};"
+                " pass None for no limit, or use Deadline.at(moment) for a moment that may have passed"
+            )
         began = None if started_at is None else _utc(started_at, "started_at")
         present = datetime.now(UTC) if now is None else _utc(now, "now")
         if began is None or limit is None or (limit == 0 and zero == "unlimited"):
             return cls(clock=clock)
         require_clock(clock)
         return cls(min(limit, limit - (present - began).total_seconds()), clock(), clock)
+
+    @classmethod
+    def at(
+        cls, moment: datetime | None, /, *, now: datetime | None = None, clock: Callable[[], float] = time.monotonic
+    ) -> Deadline:
+        """Return the deadline that expires at `moment`.
+
+        Args:
+            moment: The time of expiry, with a time zone. It may be in the past. With None, the deadline never expires.
+            now: The current time, with a time zone. The default is the system's time.
+            clock: A function that returns monotonic time in seconds. It measures the time that passes after this
+                call.
+
+        Raises:
+            ValueError: A datetime has no time zone.
+            TypeError: `moment` or `now` is not a datetime, but for example a number or a string.
+        """
+        present = datetime.now(UTC) if now is None else _utc(now, "now")
+        if moment is None:
+            return cls(clock=clock)
+        require_clock(clock)
+        return cls((_utc(moment, "moment") - present).total_seconds(), clock(), clock)
 
     @staticmethod
     def earliest(*deadlines: Deadline) -> Deadline:

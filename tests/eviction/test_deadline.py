@@ -149,6 +149,63 @@ def test_invalid_timeout_is_rejected(timeout: Any) -> None:
         Deadline.since(START, timeout)
 
 
+@pytest.mark.parametrize("timeout", [-1, -0.001, timedelta(seconds=-1)])
+@pytest.mark.parametrize("zero", ["unlimited", "expired"])
+@pytest.mark.parametrize("started_at", [START, None])
+def test_negative_timeout_is_rejected_whatever_zero_means(started_at: Any, zero: Any, timeout: Any) -> None:
+    """When a timeout is negative, such as a user's lifetime of -1, it should raise and name both remedies."""
+    with pytest.raises(ValueError, match=r"must be at least 0, not .*pass None .*Deadline\.at\(moment\)"):
+        Deadline.since(started_at, timeout, zero=zero)
+
+
+@pytest.mark.parametrize(("timeout", "remaining"), [(0, 0), (-0.0, 0), (timedelta(0), 0), (10, 10), (None, None)])
+def test_other_timeouts_are_accepted_if_zero_means_expired(timeout: Any, remaining: float | None) -> None:
+    """When zero means "expired", it should expire at once for zero, later for a positive timeout, and never for None."""
+    assert Deadline.since(START, timeout, zero="expired", now=START, clock=Clock()).remaining() == remaining
+
+
+def test_deadline_at_a_moment_expires_then() -> None:
+    """When `Deadline.at` is given a future moment in any time zone, it should expire exactly then."""
+    clock = Clock()
+    moment = (START + timedelta(seconds=10)).astimezone(timezone(timedelta(hours=-7)))
+    deadline = Deadline.at(moment, now=START, clock=clock)
+    assert (deadline.expired, deadline.clamp(Requeue.DONE).delay) == (False, 10)
+    clock.advance(10)
+    assert (deadline.expired, deadline.clamp(Requeue.DONE).delay) == (True, 0)
+
+
+def test_deadline_at_a_past_moment_backs_off_although_each_pass_creates_it_again() -> None:
+    """When each pass calls `Deadline.at` with the same past moment, it should double the delay up to 30 s."""
+    now, delays = START + timedelta(seconds=4), []
+    for _ in range(5):
+        delays.append(Deadline.at(START, now=now, clock=Clock()).clamp(Requeue.DONE).delay)
+        now += timedelta(seconds=delays[-1])
+    assert delays == [4, 8, 16, 30, 30]
+
+
+def test_deadline_at_none_never_expires() -> None:
+    """When `Deadline.at` is given None, it should never expire."""
+    deadline = Deadline.at(None)
+    assert (deadline.expired, deadline.remaining(), deadline.clamp(Requeue.DONE)) == (False, None, Requeue.DONE)
+
+
+def test_deadline_at_uses_the_real_clocks_by_default() -> None:
+    """When `Deadline.at` is called without `now` and `clock`, it should compare the moment with the system's time."""
+    now = datetime.now(UTC)
+    assert [Deadline.at(now + timedelta(days=days)).expired for days in (-1, 1)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("moment", "error"), [(START.replace(tzinfo=None), ValueError), (0, TypeError), (timedelta(1), TypeError)]
+)
+def test_deadline_at_rejects_what_is_not_a_moment(moment: Any, error: type[Exception]) -> None:
+    """When `Deadline.at` is given a naive datetime, a number or a duration, it should raise and name the argument."""
+    with pytest.raises(error, match=r"^moment must"):
+        Deadline.at(moment)
+    with pytest.raises(error, match=r"^now must"):
+        Deadline.at(START, now=moment)
+
+
 def test_invalid_deadline_argument_raises_a_value_error_that_names_it() -> None:
     """When a drain deadline is created with an invalid argument, such as a start time without a time zone, the call
     should raise a ValueError that names the argument.
@@ -208,7 +265,7 @@ def test_constructor_takes_no_timeout(timeout: Any) -> None:
 def test_old_deadline_backs_off(overdue: float, reported: float | None, delay: float) -> None:
     """When a deadline expired before the pass, it should give the time since then, at most 30 s, or a sooner report."""
     clock = Clock()
-    deadline = Deadline.since(START, -overdue, zero="expired", now=START, clock=clock)
+    deadline = Deadline.at(START - timedelta(seconds=overdue), now=START, clock=clock)
     results = PassResults(clock=clock)
     with results.collect("n1", deadline=deadline) as report:
         report(Requeue(reported))
