@@ -44,6 +44,12 @@ def declares(holder: Any, name: str) -> bool:
     return hasattr(holder, name) or hasattr(holder, _snake_case(name))
 
 
+def holds(holder: Any, name: str) -> bool:
+    """Return whether a dict, or an object such as a `SimpleNamespace`, has an entry for a field, even if it is None."""
+    entries = holder if isinstance(holder, Mapping) else getattr(holder, "__dict__", ())
+    return name in entries
+
+
 def has_fixed_fields(holder: Any) -> bool:
     """Return whether an object's class decides which fields it has. A dict and its like omit the unset fields instead."""
     if holder is None or isinstance(holder, SimpleNamespace):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from eviction._decide.fields import attribute, has_fixed_fields, hides, lacks, read
+from eviction._decide.fields import attribute, has_fixed_fields, hides, holds, lacks, read
 
 
 def missing_metadata(pod: Any) -> list[str]:
@@ -31,6 +31,8 @@ def may_hide_emptydir(pod: Any) -> bool:
         return _may_hide_source(list(volumes))
     if has_fixed_fields(spec):
         return lacks(spec, "volumes")
+    if holds(spec, "volumes"):
+        return False  # An explicit None shows that the field was kept, and that the pod has no volumes.
     # The API server sets `dnsPolicy` in every pod, and a slim model has no use for it.
     return not read(spec, "dnsPolicy")
 

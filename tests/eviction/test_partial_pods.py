@@ -5,7 +5,7 @@ import json
 from contextlib import nullcontext
 from functools import partial
 from types import SimpleNamespace
-from typing import NamedTuple
+from typing import Any, NamedTuple, NotRequired, TypedDict
 from unittest.mock import Mock
 
 import attrs
@@ -162,6 +162,8 @@ def test_object_without_a_spec_is_refused(double):
         ({"volumes": [{"name": "c", "configMap": {}}]}, True),
         ({"volumes": [{"name": "new", "empty_dir": None}]}, True),
         ({"volumes": []}, True),
+        ({"volumes": None}, True),
+        ({"dnsPolicy": None}, False),
         ({"dnsPolicy": "Default"}, True),
     ],
     ids=str,
@@ -170,6 +172,14 @@ def test_dict_must_prove_that_it_is_whole(spec, is_whole):
     """When a pod is a dict, as a `TypedDict` gives, it should be accepted only if no volume can be missing from it."""
     with nullcontext() if is_whole else pytest.raises(ValueError, match="cannot show"):
         assert selected([pod("web") | {"spec": spec}]) == ["web"]
+
+
+@pytest.mark.parametrize("form", ["dict", "SimpleNamespace", "dynamic client"])
+def test_volumes_of_none_differ_from_omitted_volumes(form):
+    """When a slim pod has no fixed fields, it should accept `volumes` that are None, and refuse omitted ones."""
+    assert selected([FORMS[form](pod("web") | {"spec": {"volumes": None}})]) == ["web"]
+    with pytest.raises(ValueError, match="cannot show"):
+        pods_to_evict([FORMS[form](pod("web") | {"spec": {"nodeName": "n1"}})])
 
 
 def test_informers_object_is_whole_if_it_has_a_spec():
@@ -224,3 +234,55 @@ async def test_partial_and_quarantined_pods_of_an_informer_are_refused():
                 pods_to_evict(pods)
         with pytest.raises(ValueError, match="with an emptyDir volume"):
             pods_to_evict(entry.to_dict() for entry in lister.withheld())
+
+
+async def pods_by_name(**options):
+    """Return the pods of an informer: `bare` has no volumes, `plain` has a ConfigMap, and `cache` has an emptyDir."""
+    async with FakeApiServer([PODS]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        for body in (pod("bare") | {"spec": {}}, pod("plain"), pod("cache", emptydir=True)):
+            server.create(PODS, body | {"spec": body["spec"] | {"dnsPolicy": "Default"}})
+        lister = factory.informer(PODS, **options).lister
+        await factory.wait_for_sync(timeout=10)
+        return {one["metadata"]["name"]: one for one in lister.list()}
+
+
+def typed_dict(**spec):
+    return TypedDict("Pod", {"metadata": dict[str, Any], "spec": TypedDict("Spec", spec)})
+
+
+def slim_dict(body):
+    return {"metadata": body["metadata"], "spec": {"volumes": body["spec"].get("volumes")}}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"decode": slim_dict},
+        {"model": typed_dict(dnsPolicy=str, volumes=NotRequired[list[dict[str, Any]]])},
+    ],
+    ids=["decode", "TypedDict"],
+)
+async def test_slim_dict_that_keeps_whole_volumes_is_protected(options):
+    """When a decoder keeps `volumes`, or a `TypedDict` follows the error's advice, it should refuse only an emptyDir."""
+    pods = await pods_by_name(**options)
+    assert selected([pods["bare"], pods["plain"]]) == ["bare", "plain"]
+    with pytest.raises(ValueError, match="with an emptyDir volume"):
+        pods_to_evict([pods["cache"]])
+
+
+class Named(TypedDict):
+    name: str
+
+
+class NamedOrEmptyDir(Named):
+    emptyDir: NotRequired[dict[str, Any]]
+
+
+async def test_typed_dict_of_a_volume_is_refused_with_advice():
+    """When a `TypedDict` leaves only a volume's name, it should refuse the pod, and say what to declare instead."""
+    declaring = await pods_by_name(model=typed_dict(dnsPolicy=str, volumes=NotRequired[list[NamedOrEmptyDir]]))
+    omitting = await pods_by_name(model=typed_dict(dnsPolicy=str, volumes=NotRequired[list[Named]]))
+    for one in (declaring["plain"], omitting["cache"]):  # nothing tells these two apart
+        assert [[*volume] for volume in one["spec"]["volumes"]] == [["name"]]
+        with pytest.raises(ValueError, match=r"TypedDict must declare both spec\.dnsPolicy, .*list\[dict\[str, Any"):
+            pods_to_evict([one])
