@@ -77,9 +77,10 @@ class FakeApiServer(FakeCluster):
     the synchronous methods inherited from `FakeCluster`. Unlike a request, those accept unknown fields, metadata of the
     wrong type and incomplete owner references.
 
-    Unlike a real API server, it does not require namespaces to exist and does not fill in defaults. It treats a
-    strategic merge patch, and a server-side apply to the `scale` subresource, as a JSON merge patch. There is no
-    kubelet, so a pod never starts, and a deleted pod has no grace period.
+    Unlike a real API server, it does not require namespaces to exist, and fills in no defaults except a pod's
+    `dnsPolicy` and a Secret's `type`. It treats a strategic merge patch, and a server-side apply to the `scale`
+    subresource, as a JSON merge patch. There is no kubelet, so a pod never starts, and a deleted pod has no grace
+    period.
 
     A request's unknown fields are pruned or rejected as by a real server, but values are not validated against a
     schema. The fields of a custom resource are known only if its CustomResourceDefinition is stored in the server.

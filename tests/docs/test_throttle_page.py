@@ -96,7 +96,7 @@ async def server():
     owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": True}
     metadata = {"name": "web-1", "namespace": "shop", "labels": {"app": "web"}, "ownerReferences": [owner]}
     async with FakeApiServer([NODES, PODS, BUDGETS]) as server:
-        server.create(PODS, {"metadata": metadata, "spec": {"nodeName": "node-1", "dnsPolicy": "Default"}})
+        server.create(PODS, {"metadata": metadata, "spec": {"nodeName": "node-1"}})
         server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
         yield server
 

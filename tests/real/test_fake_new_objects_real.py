@@ -1,4 +1,4 @@
-"""What the fake server adds to new objects, compared with a real server: their status, and the resource of a CRD."""
+"""What the fake server adds to new objects, compared with a real server: status, defaults and the resource of a CRD."""
 
 from __future__ import annotations
 
@@ -74,6 +74,29 @@ async def test_initial_status_matches_the_real_server(core):
         assert without_times(server.create(resource, body)["status"]) == without_times(real["status"]), spec
         classes.add(real["status"].get("qosClass"))
     assert classes == {None, "BestEffort", "Burstable", "Guaranteed"}
+
+
+def dns_policy_and_owners(pod):
+    entries = pod["metadata"]["managedFields"]
+    owners = [entry["manager"] for entry in entries if "f:dnsPolicy" in entry["fieldsV1"].get("f:spec", {})]
+    return pod["spec"]["dnsPolicy"], owners
+
+
+@pytest.mark.parametrize("method", ["POST", "PATCH"])
+async def test_dns_policy_matches_the_real_server(core, method):
+    """When a pod is created or applied, the fake should store the same `dnsPolicy` and owner of it as a real server."""
+    namespace = await core.namespace()
+    await core.shell(f"until kubectl get -n {namespace} serviceaccount default; do sleep 0.2; done")
+    name, content_type = ("", "application/json") if method == "POST" else ("/a", "application/apply-patch+yaml")
+    path = f"{resources.PODS.path(namespace)}{name}?dryRun=All&fieldManager=test"
+    async with FakeApiServer([resources.PODS]) as server, server.api_client() as api:
+        for spec in ({}, {"hostNetwork": True}, *({"dnsPolicy": policy} for policy in ("", None, "Default"))):
+            body = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": POD | spec}
+            real = await core.request(method, path, body, content_type=content_type)
+            response = await api.call_api(
+                path, method, header_params={"Content-Type": content_type}, body=body, _preload_content=False
+            )
+            assert dns_policy_and_owners(await response.json()) == dns_policy_and_owners(real), spec
 
 
 @pytest.mark.parametrize("options", [{}, {"scope": "Cluster", "subresources": ()}])

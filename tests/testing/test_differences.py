@@ -29,7 +29,7 @@ async def test_patch_of_a_list(server, http, capsys, kind, containers, loses_dat
     server.create(PODS, {"metadata": {"name": "a"}, "spec": {"containers": [APP, SIDECAR]}})
     patch = {"spec": {"containers": containers}}
     _, pod = await http("PATCH", "/api/v1/namespaces/default/pods/a", patch, kind=f"application/{kind}-patch+json")
-    assert pod["spec"] == patch["spec"]
+    assert pod["spec"] == patch["spec"] | {"dnsPolicy": "ClusterFirst"}
     assert ("replaced Pod spec.containers" in capsys.readouterr().err) == (loses_data and kind == "strategic-merge")
 
 

@@ -201,7 +201,7 @@ async def test_put_of_a_pod_needs_no_resource_version(server: FakeApiServer, htt
     server.create(PODS, {"metadata": {"name": "p"}})
     spec = {"activeDeadlineSeconds": 1}
     status, body = await http("PUT", "/api/v1/namespaces/default/pods/p", {"metadata": {"name": "p"}, "spec": spec})
-    assert (status, body["spec"]) == (200, spec)
+    assert (status, body["spec"]) == (200, spec | {"dnsPolicy": "ClusterFirst"})
 
 
 @pytest.mark.parametrize(

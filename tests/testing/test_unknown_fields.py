@@ -121,7 +121,7 @@ async def test_directive_of_a_strategic_patch_is_no_field(server, http, capsys):
     containers = [{"name": "app"}]
     patch = {"spec": {"$setElementOrder/containers": containers, "containers": containers}}
     status, stored = await http("PATCH", THE_POD, patch, kind=STRATEGIC, fieldValidation="Strict")
-    assert (status, stored["spec"]) == (200, {"containers": containers})
+    assert (status, stored["spec"]) == (200, {"containers": containers, "dnsPolicy": "ClusterFirst"})
     assert capsys.readouterr().err == ""
     assert (await http("PATCH", THE_POD, {"spec": {"$typo": 1}}, kind=STRATEGIC, fieldValidation="Strict"))[0] == 422
 

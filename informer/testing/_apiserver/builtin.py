@@ -102,6 +102,14 @@ def _with_condition_time(name: str) -> Callable[[Object], None]:
     return decode
 
 
+def _decode_pod(pod: Object) -> None:
+    """Complete the conditions, and default `dnsPolicy`, by which `pods_to_evict` recognizes a dict as a whole pod."""
+    _with_condition_time("lastProbeTime")(pod)
+    spec = pod.get("spec")
+    if isinstance(spec, dict) and spec.get("dnsPolicy") in (None, ""):
+        spec["dnsPolicy"] = "ClusterFirst"
+
+
 _LEASE_SPEC: Final = ("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions")
 
 
@@ -213,12 +221,7 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "nodes"): BuiltIn(selectable={"spec.unschedulable"}, decode=_with_condition_time("lastHeartbeatTime")),
     ("", "persistentvolumeclaims"): BuiltIn(delete_returns_object=True),
     ("", "persistentvolumes"): BuiltIn(delete_returns_object=True),
-    ("", "pods"): BuiltIn(
-        generation=True,
-        delete_returns_object=True,
-        selectable=_POD_FIELDS,
-        decode=_with_condition_time("lastProbeTime"),
-    ),
+    ("", "pods"): BuiltIn(generation=True, delete_returns_object=True, selectable=_POD_FIELDS, decode=_decode_pod),
     ("", "replicationcontrollers"): BuiltIn(scale=True, generation=True, selectable={"status.replicas"}),
     ("", "resourcequotas"): BuiltIn(delete_returns_object=True),
     ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),
