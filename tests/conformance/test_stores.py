@@ -186,7 +186,7 @@ async def test_reader_cannot_modify_what_others_see(source: FakeListerWatcher) -
         assert first.metadata.finalizers == ()
         again = informer.lister.get("a", namespace="default")
         assert again is first
-        assert again["spec"] == again.to_dict()["spec"] == {"n": [1]}
+        assert again["spec"] == again.to_dict()["spec"] == {"n": [1], "dnsPolicy": "ClusterFirst"}
 
 
 @pytest.mark.upstream(
