@@ -46,7 +46,7 @@ def declares(holder: Any, name: str) -> bool:
 
 def holds(holder: Any, name: str) -> bool:
     """Return whether a dict, or an object such as a `SimpleNamespace`, has an entry for a field, even if it is None."""
-    entries = holder if isinstance(holder, Mapping) else getattr(holder, "__dict__", ())
+    entries = holder if isinstance(holder, Mapping) else attribute(holder, "__dict__") or ()
     return name in entries
 
 

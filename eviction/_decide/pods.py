@@ -163,7 +163,7 @@ def pods_to_evict(
     A pod must be able to show its volumes, unless `delete_emptydir_data` is set. A model has to declare
     `spec.volumes[].emptyDir`. A plain dict has to have `spec.dnsPolicy`, as every pod from the API server does, or
     `spec.volumes` that is None or has a source in each volume. A `TypedDict` is a plain dict at run time, so declaring
-    `emptyDir` is not enough: declare both `spec.dnsPolicy`, and `spec.volumes` as `NotRequired[list[dict[str, Any]]]`.
+    `emptyDir` is not enough: declare `spec.volumes` as `NotRequired[list[dict[str, Any]]]`, and also `spec.dnsPolicy`.
     A model must always declare `metadata.ownerReferences` and `metadata.annotations`.
 
     In a model, `msgspec.UNSET` means that a field is absent. However, `empty_dir=UNSET` counts as an emptyDir volume
@@ -223,7 +223,7 @@ def _objections(pod: PodLike, *, force: bool, delete_emptydir_data: bool) -> Ite
     if may_hide_emptydir(pod):
         yield (
             "that cannot show spec.volumes[].emptyDir (pass whole pods, or for a quarantined pod its to_dict();"
-            " a TypedDict must declare both spec.dnsPolicy, and spec.volumes as NotRequired[list[dict[str, Any]]];"
+            " a TypedDict must declare spec.volumes as NotRequired[list[dict[str, Any]]], and also spec.dnsPolicy;"
             " delete_emptydir_data=True evicts them regardless)"
         )
 

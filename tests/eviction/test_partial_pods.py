@@ -105,6 +105,8 @@ def test_one_volume_class_with_the_field_is_enough():
 class Wrapper:
     """Offers a dict's keys as attributes, and raises KeyError for any other name."""
 
+    __slots__ = ("_fields",)
+
     def __init__(self, **fields):
         self._fields = fields
 
@@ -284,5 +286,5 @@ async def test_typed_dict_of_a_volume_is_refused_with_advice():
     omitting = await pods_by_name(model=typed_dict(dnsPolicy=str, volumes=NotRequired[list[Named]]))
     for one in (declaring["plain"], omitting["cache"]):  # nothing tells these two apart
         assert [[*volume] for volume in one["spec"]["volumes"]] == [["name"]]
-        with pytest.raises(ValueError, match=r"TypedDict must declare both spec\.dnsPolicy, .*list\[dict\[str, Any"):
+        with pytest.raises(ValueError, match=r"TypedDict must declare spec\.volumes as .*list\[dict.*dnsPolicy"):
             pods_to_evict([one])
