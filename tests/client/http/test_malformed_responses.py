@@ -28,6 +28,10 @@ DAMAGED = {
     "header that is too long": [b"HTTP/1.1 200 OK\r\nAudit-Id: 1" + SECRET.rstrip() * 1000 + b"\r\n\r\n"],
     "chunk with the headers": [CHUNKED + SECRET + b"\r\n"],
     "chunk after a valid one": [CHUNKED, b"1\r\n \r\n" + SECRET + b"\r\n"],
+    "trailer with the headers": [CHUNKED + b"0\r\n" + VALUE.encode() + b"\r\n\r\n"],
+    "trailer without a colon": [CHUNKED, b"0\r\n" + VALUE.encode() + b"\r\n\r\n"],
+    "trailer that is too long": [CHUNKED, b"0\r\nAudit-Id: 1" + SECRET.rstrip() * 1000 + b"\r\n\r\n"],
+    "too many trailers": [CHUNKED, b"0\r\n" + b"Audit-Id: %b\r\n" % VALUE.encode() * 1000 + b"\r\n"],
 }
 
 
