@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias, TypeVar
 
@@ -34,6 +34,7 @@ class Calls:
         self._observed = observed
         self._history = history
         self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._conflicts: Counter[ObjectId] = Counter()
 
     async def run(
         self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], *, undo: _Undo | None = None
@@ -63,6 +64,10 @@ class Calls:
             has_caller = False
         return task.result()
 
+    def count_conflict(self, resource: Resource, key: str) -> None:
+        """Note that the server has rejected a write with 409 Conflict, which can explain a later timeout."""
+        self._conflicts[object_id(resource, key)] += 1
+
     def close(self) -> None:
         """Reject further calls, because a task that outlives a failed reconcile would write beside its retry."""
         self._is_closed = True
@@ -87,15 +92,19 @@ class Calls:
     ) -> T:
         """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
         deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
+        # The conflicts of the calls that this one waits for use up its time too.
+        earlier_conflicts = self._conflicts[object_id(resource, key)]
         async with self._locks[object_id(resource, key)]:
             try:
-                return await self._run_until(deadline, resource, key, call)
+                return await self._run_until(deadline, resource, key, call, earlier_conflicts)
             except Exception:
                 if undo:
                     await undo()
                 raise
 
-    async def _run_until(self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]]) -> T:
+    async def _run_until(
+        self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]], earlier_conflicts: int
+    ) -> T:
         """Run a call, and repeat it after a Retry-After that fits before the deadline.
 
         The whole call is repeated and not only the rejected request, because its checks are out of date after the wait.
@@ -106,8 +115,7 @@ class Calls:
                 async with asyncio.timeout_at(deadline):
                     return await call()
             except TimeoutError as error:
-                message = f"the write to {key}: no answer within {timeouts.ONE_OBJECT:g} s"
-                raise ApiError(message, reason="Timeout") from error
+                raise _timed_out(key, self._conflicts[object_id(resource, key)] - earlier_conflicts) from error
             except ApiError as error:
                 wait_seconds = requested_wait(error)
                 if not wait_seconds or asyncio.get_running_loop().time() + wait_seconds >= deadline:
@@ -116,3 +124,13 @@ class Calls:
                     raise
             # This blocks a worker on purpose. A free worker would send the next key's writes to an overloaded server.
             await asyncio.sleep(wait_seconds)
+
+
+def _timed_out(key: str, conflicts: int) -> ApiError:
+    """Return the error of a call that has run out of time. It is never a 409, because the last request may be stored."""
+    within = f"within {timeouts.ONE_OBJECT:g} s"
+    if conflicts:
+        problem = f"not finished {within}, after {conflicts} conflict(s) with other changes of the object"
+    else:
+        problem = f"no answer {within}"
+    return ApiError(f"the write to {key}: {problem}", reason="Timeout")

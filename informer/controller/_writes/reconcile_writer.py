@@ -173,6 +173,8 @@ class ReconcileWriter:
         except (ApiError, asyncio.CancelledError) as error:
             if may_have_been_stored(error):
                 self.observed.on_write(resource, key, LastWrite())
+            if isinstance(error, ApiError) and error.reason == "Conflict":
+                self.calls.count_conflict(resource, key)
             raise
 
     # ------------------------------------------------------------------ completed writes
