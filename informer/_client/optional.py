@@ -5,23 +5,25 @@ from __future__ import annotations
 import asyncio
 import builtins
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
-from typing import Any
 
 from attrs import Factory, define, evolve
 
-from informer._client.discovery import CRDS, document
 from informer._client.hints import NotServedHint, similar_plural
 from informer._client.http.base import Transport
-from informer._client.http.single_request import request
 from informer._client.lister_watcher import ApiListerWatcher
-from informer._core.errors import ApiError, is_gone, not_served
+from informer._client.served import (
+    DISCOVERY_SECONDS,
+    definition_is_gone,
+    is_cluster_scoped,
+    served_after_404,
+    served_plurals,
+)
+from informer._core.errors import ApiError, not_served
 from informer._core.objects import KubeObject
 from informer._core.problems import excerpt
-from informer._core.resource import Resource
 from informer._health.status import IN_OTHER_VERSIONS, NOT_INSTALLED, NOT_SERVED
-from informer._listerwatcher import timeouts
 from informer._listerwatcher.protocol import (
     Bookmark,
     Deleted,
@@ -42,17 +44,12 @@ POLL_SECONDS = 15.0
 """The interval between checks for a resource that is not installed."""
 _RECHECK_SECONDS = 300.0
 """The interval between checks whether a missing resource was installed as cluster-scoped, or in another version."""
-_DISCOVERY_SECONDS = 5.0
-"""How long such a check may delay a poll."""
 AGREEMENT_SECONDS = 600.0
 AGREEMENT_ANSWERS = 10
 """How often in a row, and for how long, the resource must be reported missing before cached objects are dropped.
 
 They are dropped at once if the CRD is confirmed to be gone.
 """
-_API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
-_CUSTOM_K8S_GROUPS = (".networking.k8s.io", ".storage.k8s.io", "autoscaling.k8s.io")
-"""The suffixes of `k8s.io` groups that are defined by CRDs and not built in, such as the Gateway API's group."""
 
 
 class OptionalListerWatcher:
@@ -178,10 +175,7 @@ class OptionalListerWatcher:
                 await self._recheck_versions()
                 self._recheck_at = now + _RECHECK_SECONDS
             return
-        try:
-            served = await _served_plurals(self._api, self.resource, every_version=bool(self._present.keys))
-        except ApiError as cause:
-            raise ApiError(f"{error}; the server cannot say if the kind is installed: {cause}") from None
+        served = await served_after_404(self._api, self.resource, error, every_version=bool(self._present.keys))
         versions = [version for version, plurals in served.items() if self.resource.plural in plurals]
         if self.resource.version in versions:
             self._denied_at.clear()
@@ -191,7 +185,7 @@ class OptionalListerWatcher:
         # The objects still exist under another version, so they must not look deleted.
         if versions and self._installed:
             raise not_served(f"{self.resource} is no longer served; {others}", reason=error.reason)
-        if self._present.keys and not await _definition_is_gone(self._api, self.resource):
+        if self._present.keys and not await definition_is_gone(self._api, self.resource):
             self._require_agreement(error)
         level = logging.WARNING if versions else logging.INFO
         text = "%s is not installed%s; its informer is empty until it is"
@@ -208,14 +202,14 @@ class OptionalListerWatcher:
     async def _recheck_versions(self) -> None:
         """Find out whether other API versions have gained or lost the kind. If discovery fails, assume no change."""
         with suppress(ApiError, TimeoutError):
-            async with asyncio.timeout(_DISCOVERY_SECONDS):
-                served = await _served_plurals(self._api, self.resource, every_version=False)
+            async with asyncio.timeout(DISCOVERY_SECONDS):
+                served = await served_plurals(self._api, self.resource, every_version=False)
             is_served = any(self.resource.plural in plurals for plurals in served.values())
             self._placeholder_version = IN_OTHER_VERSIONS if is_served else NOT_INSTALLED
 
     async def _require_right_scope(self, error: ApiError) -> None:
         """Raise the 404 with a hint if it comes from requesting a cluster-scoped resource in a namespace."""
-        if self._info.origin.namespace and await _is_cluster_scoped(self._api, self.resource):
+        if self._info.origin.namespace and await is_cluster_scoped(self._api, self.resource):
             await self._hint.add_to(error)
             raise error
 
@@ -257,84 +251,3 @@ class _Keys:
         self.keys.discard(key)
         if self._listed is not None:
             self._listed.discard(key)
-
-
-async def _is_cluster_scoped(api: Transport, resource: Resource) -> bool:
-    """Return whether discovery lists the resource as cluster-scoped. Return False if discovery cannot be read."""
-    root = "/apis" if resource.group else "/api"
-    try:
-        async with asyncio.timeout(_DISCOVERY_SECONDS):
-            kinds = _entries(await document(api, f"{root}/{resource.api_version}"), "resources")
-    except (ApiError, TimeoutError):
-        return False
-    return any(kind.get("name") == resource.plural and kind.get("namespaced") is False for kind in kinds)
-
-
-async def _definition_is_gone(api: Transport, resource: Resource) -> bool:
-    """Return whether the resource needs a CRD or an APIService, and neither exists.
-
-    Both are stored in etcd, so every API server gives the same result, whatever its version.
-    """
-    group = resource.group
-    if "." not in group or (group.endswith(".k8s.io") and not group.endswith(_CUSTOM_K8S_GROUPS)):
-        return False  # The group may be built into a newer API server, without any CRD.
-    name = f"{resource.plural}.{group}"
-    try:
-        await document(api, f"{CRDS}/{name}")
-    except ApiError as error:
-        if not is_gone(error, name):
-            return False
-    else:
-        return False
-    try:
-        spec = (await document(api, f"{_API_SERVICES}/{resource.version}.{group}")).get("spec")
-    except ApiError as error:
-        return error.status == 404  # Not `is_gone`: a server without the APIService resource has none either.
-    # An APIService without a `service` is registered automatically for the group's other CRDs, and serves nothing
-    # itself.
-    return isinstance(spec, dict) and not spec.get("service")
-
-
-async def _served_plurals(api: Transport, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
-    """Return the plurals that the server serves in each version of the resource's group.
-
-    Args:
-        api: The client.
-        resource: The resource whose group is read.
-        every_version: Require discovery to work for the group's other versions too. An uninstalled add-on can leave a
-            dead APIService for one of them, which matters only if the cache has objects that might be served there.
-
-    Raises:
-        ApiError: The server is not ready, or a required discovery document cannot be read.
-    """
-    try:
-        await request(api, "GET", "/readyz", timeout=timeouts.ONE_OBJECT)
-    except ApiError as error:
-        if error.status not in {403, 404}:  # A gateway may forbid or hide `/readyz`.
-            raise
-    versions = ["v1"]
-    if resource.group:
-        listed = _entries(await document(api, "/apis"), "groups")
-        groups = [group for group in listed if group.get("name") == resource.group]
-        versions = [str(one.get("version")) for group in groups for one in _entries(group, "versions")]
-    root = f"/apis/{resource.group}" if resource.group else "/api"
-    served = {}
-    for version in versions:
-        try:
-            kinds = _entries(await document(api, f"{root}/{version}"), "resources")
-        except ApiError:
-            if every_version or version == resource.version:
-                raise
-        else:
-            served[version] = [str(kind.get("name")) for kind in kinds]
-    return served
-
-
-def _entries(found: Mapping[str, Any], member: str) -> Sequence[Mapping[str, Any]]:
-    """Return a list field of a discovery document. Raise if it is malformed: treating it as empty would empty the
-    cache.
-    """
-    entries = (found[member] or []) if member in found else None
-    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
-        raise ApiError(f"its discovery has no list of {member}")
-    return entries

@@ -67,7 +67,7 @@ class Context:
       new owner of an existing object. If no valid owner remains, the call fails with 409 Conflict, except in a
       finalizer whose object still exists. An object that a finalizer creates during a foreground deletion gets its
       reference once that cannot interrupt the cleanup. Until then, its owner lists it in an annotation
-      `kube-informer/dependents-…`.
+      `kube-informer/dependents-…`. If the server no longer serves its kind by then, it gets no reference.
     - A name with a slash raises ValueError, and a name that is not a string raises TypeError.
     - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 

@@ -8,8 +8,10 @@ import json
 import pytest
 
 from eviction import Requeue
+from informer import Resource
 from informer.controller import Condition
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owning, website
+from informer.testing import faults, match
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owners, owning, website
 from tests.controller.writes.collector import Collector
 from tests.controller.writes.stepping import warnings
 
@@ -114,3 +116,88 @@ async def test_edited_annotation_gets_no_other_object_deleted(server, collector,
     collector.settle()
     assert "a" not in [one["metadata"]["name"] for one in server.objects(WEBSITES)]
     assert "other" in [one["metadata"]["name"] for one in server.objects(CONFIG_MAPS)]
+
+
+# ---------------------------------------------------------------------- a kind that is no longer served
+
+BACKUPS = Resource("backups.test", "v1", "backups", kind="Backup")
+
+
+def make_backup(context):
+    return context.apply(BACKUPS, {"metadata": {"name": "last"}, "spec": {"full": True}})
+
+
+@pytest.fixture
+async def _backup(server, _terminating):
+    """An earlier process has created a Backup in the finalizer, and has listed it in the annotation."""
+    server.add_resource(BACKUPS)
+    await run_finalizer(server, make_backup, result=Requeue.after(60))
+
+
+def is_finalized(server):
+    return "a.test/f" not in server.get(WEBSITES, "a", namespace="shop")["metadata"]["finalizers"]
+
+
+@pytest.mark.usefixtures("_backup")
+@pytest.mark.parametrize("foreground_ends", [True, False])
+async def test_entry_of_a_removed_kind_is_dropped(server, collector, caplog, foreground_ends):
+    """When the annotation names a kind that is no longer served, the finalizer should be removed, with a warning."""
+    server.remove_resource(BACKUPS)
+    if foreground_ends:
+        collector.settle()
+    await run_finalizer(server)
+    collector.settle()
+    assert server.objects(WEBSITES) == []
+    (warning,) = warnings(caplog)
+    assert "backups.v1.backups.test shop/last gets no owner, because the server no longer serves its kind" in warning
+
+
+async def test_finalizer_may_uninstall_a_kind_that_it_has_used(server):
+    """When a finalizer creates an object and then its kind is uninstalled, that process should remove the finalizer."""
+    server.add_resource(BACKUPS)
+
+    async def uninstall(_context):
+        server.remove_resource(BACKUPS)
+
+    await run_finalizer(server, first_time(make_backup), first_time(uninstall))
+    assert is_finalized(server)
+
+
+@pytest.mark.usefixtures("_backup")
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [("/apis", 403), ("/apis", 404), ("/apis", 503), ("/apis/backups.test/v1", 503), ("/readyz", 500)],
+)
+async def test_failed_discovery_keeps_the_entry(server, path, status):
+    """When a proxy responds with 404 and discovery fails, the finalizer should stay until the object has its owner."""
+    rules = [
+        server.faults.add(match(resource=BACKUPS), faults.Answer(404, "no route"), times=None),
+        server.faults.add(match(when=lambda request: request.path == path), faults.Answer(status), times=None),
+    ]
+    await run_finalizer(server)
+    assert all(rule.hits for rule in rules)
+    assert not is_finalized(server)
+    server.faults.clear()
+    await run_finalizer(server)
+    assert (is_finalized(server), owners(server.objects(BACKUPS)[0])) == (True, ["a"])
+
+
+@pytest.mark.usefixtures("_backup")
+async def test_404_for_a_served_kind_keeps_the_entry(server):
+    """When a proxy responds with 404 for a kind that discovery lists, the object should get its owner in a retry."""
+    server.faults.add(match(resource=BACKUPS), faults.Answer(404, "no route"))
+    await run_finalizer(server)
+    assert (is_finalized(server), owners(server.objects(BACKUPS)[0])) == (True, ["a"])
+
+
+@pytest.mark.usefixtures("_backup")
+async def test_object_gets_its_owner_in_the_version_that_is_served(server, caplog):
+    """When the kind is now served only in another version, the object should get its owner through that version."""
+    (backup,) = server.objects(BACKUPS)
+    newer = Resource("backups.test", "v2", "backups", kind="Backup")
+    server.remove_resource(BACKUPS)
+    server.add_resource(newer)
+    stored = json.dumps(backup).replace("backups.test/v1", "backups.test/v2").encode()
+    server.put_raw(newer, "last", lambda _version: stored, namespace="shop")
+    await run_finalizer(server)
+    assert (is_finalized(server), owners(server.objects(newer)[0]), warnings(caplog)) == (True, ["a"], [])

@@ -18,7 +18,9 @@ from datetime import datetime, timedelta
 from functools import partial
 
 import msgspec
+from attrs import evolve
 
+from informer._client.served import served_after_404
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
@@ -107,13 +109,37 @@ async def _add_owner(reconcile: ReconcileWriter, resource: Resource, key: str, d
     owner = await reconcile.writer.read(reconcile.reconciled.resource, reconcile.key)
     if owner and ORPHAN in owner.metadata.finalizers:
         return  # the owner was deleted a second time, now with --cascade=orphan
-    live = await reconcile.writer.read_by_patch(resource, key)
+    try:
+        live = await reconcile.writer.read_by_patch(resource, key)
+    except ApiError as error:
+        served = await _in_served_version(reconcile, resource, error)
+        if served is None:
+            text = "controller %s: %s %s gets no owner, because the server no longer serves its kind"
+            _log.warning(text, reconcile.controller, resource, key)
+            return
+        resource = served
+        live = await reconcile.writer.read_by_patch(resource, key)
     if live is None or live.uid != deferred.uid or references_of(live):
         return  # the object was deleted or recreated, or someone has given it an owner
     if deferred.is_loaded and not _may_be_made_by_finalizer(reconcile, live):
         return
     metadata = {"uid": live.uid, "resourceVersion": live.resource_version, "ownerReferences": [deferred.reference]}
     await reconcile.write(resource, key, Request.merge_patch({"metadata": metadata}))
+
+
+async def _in_served_version(reconcile: ReconcileWriter, resource: Resource, error: ApiError) -> Resource | None:
+    """After a failed request, return the resource in the version that the server has now, or None if it has none.
+
+    Raises:
+        ApiError: The error has another cause, or discovery has failed, which does not show that a kind is gone.
+    """
+    if error.status != 404:
+        raise error
+    served = await served_after_404(reconcile.writer.api, resource, error, every_version=True)
+    versions = [version for version, plurals in served.items() if resource.plural in plurals]
+    if resource.version in versions:
+        raise error  # the 404 is from a proxy, or from an API server that is starting
+    return evolve(resource, version=versions[0]) if versions else None
 
 
 def _may_be_made_by_finalizer(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
