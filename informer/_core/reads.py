@@ -4,7 +4,7 @@ A write consults this record to learn what the caller can have known. Listers fi
 `current_reads`, so it includes the reads of the tasks and threads that the reconcile starts.
 
 Most reconciles never consult the record. A listing is therefore kept by reference, at a cost that does not depend on its
-size, and is indexed by key only when a write asks about its resource.
+size. It is indexed by key when a write asks about its resource, and an entry becomes a `Read` only if its key is used.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class Reads:
     def add_withheld(self, resource: Resource, entries: Iterable[QuarantinedObject]) -> None:
         """Record a listing of quarantined objects."""
         if self._is_open:
-            self._of(resource).listed_uids.update((entry.key, entry.uid) for entry in entries)
+            self._of(resource).listed.update((entry.key, entry) for entry in entries)
 
     def add_omitted(self, quarantined: Mapping[str, QuarantinedObject], namespace: str, label_selector: str) -> None:
         """Record the objects that were quarantined during a listing, by uid. The mapping must not change afterwards."""
@@ -101,13 +101,13 @@ class Reads:
         """Return the states in which the caller has read an object, in the API version of `resource`."""
         reads = self._of(resource)
         reads.index()
-        return [*reads.states.get((resource.version, key), ())]
+        return [*reads.states(resource.version, key)]
 
     def all_states(self, resource: Resource) -> list[KubeObject]:
         """Return every state in which the caller has read an object of a resource."""
         reads = self._of(resource)
         reads.index()
-        return [read.state for states in reads.states.values() for read in states]
+        return reads.all_states()
 
     def listed_uid(self, resource: Resource, key: str) -> str | None:
         """Return the uid with which a listing has last returned an object, or None if no listing has returned it.
@@ -116,7 +116,8 @@ class Reads:
         """
         reads = self._of(resource)
         reads.index()
-        return reads.listed_uids.get(key)
+        entry = reads.listed.get(key)
+        return None if entry is None else entry.uid
 
     def omitted(self, *, among: Collection[str] | None = None) -> Iterator[QuarantinedObject]:
         """Yield the objects that a listing has omitted because they were quarantined, or only those with given uids."""
@@ -131,23 +132,42 @@ class Reads:
 
 
 class _ResourceReads:
-    """The reads of one resource, in any of its API versions."""
+    """The reads of one resource, in any of its API versions.
+
+    A listing begins in `_unindexed`. `index` moves its entries to `_pending`, and `states` moves one on to `_states`.
+
+    Attributes:
+        listed: The entry with which a listing has last returned each key.
+    """
 
     def __init__(self) -> None:
-        self.states: dict[tuple[str, str], list[Read]] = {}  # by API version and key
-        self.listed_uids: dict[str, str] = {}
+        self.listed: dict[str, Listed | QuarantinedObject] = {}
+        self._states: defaultdict[tuple[str, str], list[Read]] = defaultdict(list)  # by API version and key
+        self._pending: defaultdict[str, dict[str, Listed]] = defaultdict(dict)  # by API version, and then by key
         self._unindexed: list[tuple[str, Collection[Listed]]] = []
         self._unindexed_size = 0
 
     def add(self, version: str, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
         if not isinstance(obj, KubeObject):
             return  # a quarantined object, or the result of an informer's `decode`
-        reads = self.states.setdefault((version, key), [])
+        reads = self.states(version, key)
         if reads and reads[-1].state is obj and (is_result or not reads[-1].is_result):
             return
         reads.append(Read(obj, is_live, is_result))
         if len(reads) > _MAX_STATES:
             del reads[1]
+
+    def states(self, version: str, key: str) -> list[Read]:
+        """Return the list that holds the states of an object, after adding its pending entry to it."""
+        entry = self._pending[version].pop(key, None)
+        if entry is not None:
+            self.add(version, key, entry.object)
+        return self._states[version, key]
+
+    def all_states(self) -> list[KubeObject]:
+        recorded = [read.state for reads in self._states.values() for read in reads]
+        pending = (entry.object for entries in self._pending.values() for entry in entries.values())
+        return recorded + [obj for obj in pending if isinstance(obj, KubeObject)]
 
     def add_listing(self, version: str, listing: Collection[Listed]) -> None:
         self._unindexed.append((version, listing))
@@ -157,14 +177,15 @@ class _ResourceReads:
 
     def index(self) -> None:
         self._unindexed_size = 0
-        indexed: set[int] = set()  # repeated listings consist mostly of the same entries
         listings, self._unindexed = self._unindexed, []
         for version, listing in listings:
-            for entry in listing:
-                if id(entry) not in indexed:
-                    indexed.add(id(entry))
-                    self.listed_uids[entry.key] = entry.uid
-                    self.add(version, entry.key, entry.object)
+            entries = {entry.key: entry for entry in listing}
+            pending = self._pending[version]
+            for key in pending.keys() & entries.keys():
+                if pending[key] is not entries[key]:
+                    self.add(version, key, pending.pop(key).object)  # the caller has seen both states
+            pending.update(entries)
+            self.listed.update(entries)
 
 
 current_reads: ContextVar[Reads | None] = ContextVar("informer_reads", default=None)

@@ -106,6 +106,26 @@ async def test_polling_keeps_the_first_state_and_a_bounded_number_of_others(serv
     assert await with_lister(server, act) == ["b", *map(str, range(24, 39))]
 
 
+@pytest.mark.parametrize("asks_between", [False, True])
+async def test_listings_keep_each_state_and_the_last_uid(server, asks_between):
+    """When listings return different states of an object, the record should have each once, and the newest uid."""
+
+    async def act(lister, reads, _context):
+        lister.list()
+        lister.list()
+        if asks_between:
+            reads.listed_uid(CONFIG_MAPS, "shop/other")
+        server.delete(CONFIG_MAPS, "good", namespace="shop")
+        new = server.create(CONFIG_MAPS, config_map("good", namespace="shop") | {"data": {"a": "new"}})
+        await asyncio.sleep(0.1)
+        lister.list()
+        assert reads.listed_uid(CONFIG_MAPS, "shop/good") == new["metadata"]["uid"]
+        everything = [state["data"]["a"] for state in reads.all_states(CONFIG_MAPS) if state.name == "good"]
+        return everything, [read.state["data"]["a"] for read in reads.states(CONFIG_MAPS, "shop/good")]
+
+    assert await with_lister(server, act) == (["b", "new"], ["b", "new"])
+
+
 async def test_deleted_quarantined_object_is_no_longer_omitted(server):
     """When a quarantined object is deleted, a listing in a later record should not report it as omitted."""
 
