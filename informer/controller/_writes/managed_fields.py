@@ -73,9 +73,10 @@ def fields_of(entry: Entry) -> set[FieldPath]:
     return set(_paths(entry.get("fieldsV1") or {}, ()))
 
 
-def applied_paths(obj: KubeObject, manager: str) -> set[FieldPath]:
-    """Return the paths of the fields that a field manager owns through a server-side apply to the main resource."""
-    return set(_paths(applied_fields(obj).get(manager, {}), ()))
+def applied_paths(obj: KubeObject, *managers: str) -> set[FieldPath]:
+    """Return the paths of the fields that any of the field managers has applied to the main resource."""
+    applied = applied_fields(obj)  # once, because a shared object can have hundreds of managers
+    return {path for manager in managers for path in _paths(applied.get(manager, {}), ())}
 
 
 def _paths(fields: Mapping[str, Any], parent: FieldPath) -> Iterator[FieldPath]:

@@ -81,7 +81,7 @@ def has_lasting_evidence(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
         return True
     if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
         return True
-    return any(owns_marker(obj, manager) for manager in contributors(reconcile, obj))
+    return owns_marker(obj, *contributors(reconcile, obj))
 
 
 def _has_only_our_fields(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -99,10 +99,11 @@ def has_creator(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
 # ---------------------------------------------------------------------- the marker
 
 
-def owns_marker(obj: KubeObject, manager: str) -> bool:
-    """Return whether a field manager has applied the marker annotation."""
-    fields = applied_fields(obj).get(manager, {})
-    return f"f:{MARKER_ANNOTATION}" in fields.get("f:metadata", {}).get("f:annotations", {})
+def owns_marker(obj: KubeObject, *managers: str) -> bool:
+    """Return whether any of the field managers has applied the marker annotation."""
+    applied = applied_fields(obj)  # once, because a shared object can have hundreds of managers
+    annotations = (applied.get(manager, {}).get("f:metadata", {}).get("f:annotations", {}) for manager in managers)
+    return any(f"f:{MARKER_ANNOTATION}" in steps for steps in annotations)
 
 
 def sets_no_field(body: Mapping[str, Any]) -> bool:
@@ -146,7 +147,7 @@ def co_owned_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -
 
 def common_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> set[FieldPath]:
     """Return the fields that a contribution has in common with other contributions, and that no other client owns."""
-    others = {path for other in contributors(reconcile, obj) - {manager} for path in applied_paths(obj, other)}
+    others = applied_paths(obj, *(contributors(reconcile, obj) - {manager}))
     return (applied_paths(obj, manager) & others) - co_owned_fields(reconcile, obj, manager)
 
 
