@@ -14,6 +14,8 @@ import pytest
 
 from informer import load_manifests
 from informer._codec import brackets, fields, kube_yaml, metadata
+from informer._core import reads
+from informer.controller._writes import managed_fields
 from tests.bench import growth_cases as jobs
 from tests.bench.growth import PeakMemory, line
 
@@ -55,7 +57,12 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
         jobs.invalid_items_with_model,
         jobs.invalid_items_with_pydantic,
         jobs.invalid_items_with_pydantic_model,
+        jobs.valid_objects,
+        jobs.invalid_objects,
         jobs.writes_beside_a_deep_field,
+        jobs.delete_of_all_listed,
+        jobs.shared_label_change,
+        jobs.shared_apply_without_marker,
         jobs.waits_for_versions,
         jobs.withheld_by_namespace,
         jobs.index_lookups,
@@ -78,6 +85,32 @@ async def test_list_of_invalid_items_is_not_parsed_for_each(job: jobs.Job) -> No
     with mock.patch.object(fields, "_split", wraps=fields._split) as split:
         await job(200, nullcontext())
     assert 0 < sum(len(call.args[0]) for call in split.call_args_list) < 10 * 200 * 14
+
+
+@pytest.mark.parametrize("job", [jobs.delete_of_one_listed, jobs.list_patch_of_one_listed])
+async def test_write_records_only_its_own_listed_object(job: jobs.Job) -> None:
+    """When a reconcile lists 100 pods and then writes one, it should make no record for any of the others."""
+    with mock.patch.object(reads, "Read", wraps=reads.Read) as read:
+        await job(100, nullcontext())
+    assert {call.args[0].name for call in read.call_args_list} <= {"a", "p0"}
+
+
+@pytest.mark.parametrize("job", [jobs.shared_label_change, jobs.shared_apply_without_marker])
+async def test_managed_fields_are_not_parsed_for_each_parent(job: jobs.Job) -> None:
+    """When a shared object has ten times as many parents, an apply should not parse `managedFields` more often."""
+
+    async def parses(parents: int) -> int:
+        with mock.patch.object(managed_fields, "entries", wraps=managed_fields.entries) as entries:
+            await job(parents, nullcontext())
+        return entries.call_count
+
+    assert 0 < await parses(100) <= await parses(10)
+
+
+async def test_users_label_is_refused_beside_many_parents() -> None:
+    """When a user owns a label that 100 parents have in common, a shared apply that changes it should raise."""
+    with pytest.raises(ValueError, match="may only add fields"):
+        await jobs.apply_beside_parents(100, nullcontext(), "new", users_label="version")
 
 
 def test_opening_brackets_are_scanned_in_bulk() -> None:

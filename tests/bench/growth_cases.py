@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import json
 import zlib
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
@@ -22,6 +22,7 @@ from informer import (
     InformerOptions,
     ItemTooLargeError,
     KubeObject,
+    ListOptions,
     Quarantine,
     SharedInformer,
     checks,
@@ -34,10 +35,11 @@ from informer._degraded.validator import Validator
 from informer._informers.scope import PerNamespace
 from informer._models.reader import Reader
 from informer.controller import Context
+from informer.resources import PODS
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.eviction import budget
 from tests.checks.schema_cases import crd
-from tests.controller.operating import WEBSITES, once, website
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, website
 from tests.sending import request
 from tests.support import WIDGETS
 
@@ -169,6 +171,32 @@ async def invalid_items_with_pydantic_model(size: int, meter: Meter) -> None:
     await _validate_items(size, meter, Reader(_pydantic_widget(), WIDGETS))
 
 
+async def _sync_widgets(size: int, meter: Meter, timeout: str) -> int:  # noqa: ASYNC109 - a field of the objects
+    """Sync a degraded informer that has a check and a model, and return how many objects it has quarantined."""
+    source = FakeListerWatcher(WIDGETS)
+    for number in range(size):
+        source.create(f"w{number}", {"timeout": timeout, "ports": [80, 443], "url": "https://example.test/hooks/1"})
+    degraded = DegradedListerWatcher(source, checks=[checks.duration("spec.timeout")], decode=Reader(Widget, WIDGETS))
+    # Keep the fake's own work small: it parses each object in its first list, and scans all of them for each page.
+    await source.list(ListOptions())
+    options = InformerOptions(registry=None, page_size=size)
+    async with AsyncExitStack() as stack:
+        with meter:
+            informer = await stack.enter_async_context(SharedInformer(degraded, options=options))
+            await informer.wait_for_sync()
+        return len(informer.lister.withheld())
+
+
+async def valid_objects(size: int, meter: Meter) -> None:
+    """Validate and cache a list of valid objects."""
+    assert await _sync_widgets(size, meter, "1m") == 0
+
+
+async def invalid_objects(size: int, meter: Meter) -> None:
+    """Quarantine a list of objects that each have one invalid field."""
+    assert await _sync_widgets(size, meter, "10 minutes") == size
+
+
 async def unclosed_list_item(size: int, meter: Meter) -> None:
     """Read a list whose first item is `size` MiB of opening brackets."""
     chunks = iter([b'{"kind":"WidgetList","items":[', *[b"[" * (1 << 18)] * (4 * size)])
@@ -201,6 +229,90 @@ async def writes_beside_a_deep_field(size: int, meter: Meter) -> None:
     async with FakeApiServer([WEBSITES]) as server:
         server.create(WEBSITES, website(replicas=1, deep=json.loads('{"a":' * size + "1" + "}" * size)))
         assert (await once(server, write))["spec"]["replicas"] == 3
+
+
+async def _write_after_listing(
+    size: int, meter: Meter, write: Callable[[Context, Sequence[KubeObject]], Awaitable[object]]
+) -> list[dict[str, Any]]:
+    """List pods and then write, in one reconcile. Return the stored pods."""
+    listers = []
+
+    async def reconcile(_: KubeObject, context: Context) -> None:
+        pods = listers[0].list()
+        with meter:
+            await write(context, pods)
+
+    async with FakeApiServer([WEBSITES, PODS]) as server:
+        server.create(WEBSITES, website())
+        for number in range(size):
+            server.create(PODS, {"metadata": {"name": f"p{number}", "namespace": "shop"}})
+        await once(server, reconcile, lambda manager, _: listers.append(manager.factory.informer(PODS).lister))
+        return server.objects(PODS)
+
+
+async def delete_of_one_listed(size: int, meter: Meter) -> None:
+    """Delete one of the pods that the reconcile has listed."""
+    left = await _write_after_listing(size, meter, lambda context, pods: context.delete(PODS, pods[0].name))
+    assert len(left) == size - 1
+
+
+async def delete_of_all_listed(size: int, meter: Meter) -> None:
+    """Delete each of the pods that the reconcile has listed."""
+
+    async def delete_all(context: Context, pods: Sequence[KubeObject]) -> None:
+        for pod in pods:
+            await context.delete(PODS, pod.name)
+
+    assert await _write_after_listing(size, meter, delete_all) == []
+
+
+async def list_patch_of_one_listed(size: int, meter: Meter) -> None:
+    """Patch a list in one of the pods that the reconcile has listed."""
+    patch = {"spec": {"tolerations": [{"operator": "Exists"}]}}
+    stored = await _write_after_listing(size, meter, lambda context, _: context.patch_object(PODS, "p0", patch))
+    assert "tolerations" in stored[0]["spec"]
+
+
+async def apply_beside_parents(size: int, meter: Meter, version: str, *, users_label: str = "") -> KubeObject:
+    """Apply the label `version` with `shared=True` to a ConfigMap to which `size` parents have applied `version: old`.
+
+    The ConfigMap has no marker annotation. If `users_label` is given, a user owns that label, and so the ConfigMap.
+    """
+
+    def entry(manager: str, label: str, fields: dict[str, Any]) -> dict[str, Any]:
+        fields = fields | {"f:metadata": {"f:labels": {f"f:{label}": {}}}}
+        constant = {"operation": "Apply", "apiVersion": "v1", "time": "2000-01-01T00:00:00Z", "fieldsType": "FieldsV1"}
+        return {"manager": manager, **constant, "fieldsV1": fields}
+
+    parents = ["a", *(f"p{number}" for number in range(1, size))]
+    entries = [entry(f"websites/websites/shop/{name}", "version", {"f:data": {f"f:{name}": {}}}) for name in parents]
+    labels = {"version": "old"}
+    if users_label:
+        entries.append(entry("user", users_label, {}))
+        labels[users_label] = "old"
+
+    async def reconcile(_: KubeObject, context: Context) -> KubeObject:
+        body = {"metadata": {"name": "c", "labels": {"version": version}}, "data": {"a": "on"}}
+        with meter:
+            return await context.apply(CONFIG_MAPS, body, shared=True, owned=False)
+
+    async with FakeApiServer([WEBSITES, CONFIG_MAPS]) as server:
+        server.create(WEBSITES, website())
+        metadata = {"name": "c", "namespace": "shop", "labels": labels}
+        server.create(CONFIG_MAPS, {"metadata": metadata, "data": dict.fromkeys(parents, "on")})
+        server.patch(CONFIG_MAPS, "c", {"metadata": {"managedFields": entries}}, namespace="shop")
+        return await once(server, reconcile)
+
+
+async def shared_label_change(size: int, meter: Meter) -> None:
+    """Change a label that `size` parents have in common in a user's object."""
+    result = await apply_beside_parents(size, meter, "new", users_label="team")
+    assert result.metadata.labels == {"version": "new", "team": "old"}
+
+
+async def shared_apply_without_marker(size: int, meter: Meter) -> None:
+    """Apply no change to an object that consists of the contributions of `size` parents, and has no marker yet."""
+    assert len((await apply_beside_parents(size, meter, "old"))["data"]) == size
 
 
 async def waits_for_versions(size: int, meter: Meter) -> None:
