@@ -121,6 +121,8 @@ class ApiError(InformerError):
     _may_be_about_an_object = True
     _details_name = ""
     _request_path = ""
+    # The paths for which a strict request was rejected. They are not redacted and may have map keys, so never print them.
+    _unknown_fields: Sequence[str] = ()
 
     def __init__(
         self,

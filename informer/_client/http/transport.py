@@ -20,6 +20,7 @@ from informer._client.http import api_client, disconnects, pool
 from informer._client.http.base import MalformedResponseError, Transport
 from informer._client.http.limited import LimitedBody
 from informer._client.http.redirects import RedirectedError
+from informer._client.http.strict_errors import unknown_fields_in
 from informer._codec import raw_json
 from informer._core.errors import AnswerTooLargeError, ApiError, describe_response, hide_credentials
 from informer._core.portable_timeout import portable
@@ -170,6 +171,7 @@ def status_error(
         error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
         return describe_response(error, is_status=False)
     error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
+    error._unknown_fields = unknown_fields_in(status.message)
     return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
 
 
