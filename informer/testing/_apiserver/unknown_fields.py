@@ -122,7 +122,7 @@ def _content(field: UnknownField) -> bytes:
 
 
 def _complaint(field: UnknownField) -> str:
-    return f"unknown field {json.dumps(_path(field))}"
+    return f'unknown field "{_path(field)}"'
 
 
 def _strict_error(unknown: list[UnknownField]) -> str:
