@@ -16,6 +16,7 @@ _CHARACTERS = 1000
 _WARNING = re.compile(r'\b299 \S+ "((?:[^"\\]|\\.)*)"')
 _RESOURCE = re.compile(r"(/api/[^/]+|/apis/[^/]+/[^/]+)(?:/namespaces/[^/]+)?(/[^/]+).*")
 _QUOTES_NO_VALUE = re.compile(r"(unknown|duplicate) field |\S+ \S+ is deprecated")
+_PARENT_PATH = re.compile(r'(?<= field ").*\.')
 
 
 def log_warnings(client: Hashable, method: str, path: str, headers: Mapping[str, str], *, sensitive: bool) -> None:
@@ -26,6 +27,8 @@ def log_warnings(client: Hashable, method: str, path: str, headers: Mapping[str,
         text = "".join(filter(str.isprintable, re.sub(r"\\(.)", r"\1", quoted[:_CHARACTERS])))
         if sensitive and not _QUOTES_NO_VALUE.match(text):  # An admission webhook's warning may quote the object.
             text = "(not shown: the resource is sensitive)"
+        elif sensitive:  # The path to a field may have the keys of maps.
+            text = _PARENT_PATH.sub("….", text)
         if next(_times_seen(client, _RESOURCE.sub(r"\1\2", path), text)) == 0:
             _log.warning("%s %s: the server warns: %s", method, path, text)
 
