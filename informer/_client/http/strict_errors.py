@@ -2,6 +2,16 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
+
+from informer._core.errors import ApiError
+from informer._core.problems import Path
+from informer._core.resource import Resource, built_in_kind
+
+_MAX_NAMED_IN_BUILT_IN_KIND = 100
+"""The decoder of built-in kinds, sigs.k8s.io/json, names no more unknown fields than this."""
+
 
 def unknown_fields_in(message: str) -> tuple[str, ...]:
     """Return the paths that a server's message names as unknown, such as `spec.ports[0].name`.
@@ -10,3 +20,18 @@ def unknown_fields_in(message: str) -> tuple[str, ...]:
     """
     _, is_strict_error, complaints = message.rpartition('strict decoding error: unknown field "')
     return tuple(complaints.removesuffix('"').split('", unknown field "')) if is_strict_error else ()
+
+
+def rejects_only_other_fields(error: ApiError, resource: Resource, paths: Iterable[Path]) -> bool:
+    """Return whether an error is about unknown fields, and shows that none of them is at one of these paths."""
+    unknown = error._unknown_fields
+    if not unknown:
+        return False
+    if len(unknown) >= _MAX_NAMED_IN_BUILT_IN_KIND and built_in_kind(resource):
+        return False
+    return {*map(_field_names, unknown)}.isdisjoint(_field_names(".".join(map(str, path))) for path in paths)
+
+
+def _field_names(path: str) -> tuple[str, ...]:
+    """Split a dotted path, and drop its list indexes. All items have one schema, and a JSON Patch may add one at `-`."""
+    return tuple(step for step in re.split(r"[.\[\]]", path) if step.strip("-0123456789"))

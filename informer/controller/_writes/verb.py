@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 
 from attrs import Factory, define
 
+from informer._client.http.strict_errors import rejects_only_other_fields
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
@@ -117,8 +118,8 @@ class Verb(ABC):
         digest: A hash of everything that the caller asked for, usually `hash(canonical_json(body))`. Calls with equal
             digests count as the same write, and a write that must be repeated counts as a fight.
         owned: The pipeline adds an owner reference that makes the reconciled object the controller of this object.
-        validates_fields: The server must reject a field that it would otherwise prune, because the library has guessed
-            its key. A dict's unknown field is only pruned, because a CRD may lag behind its operator.
+        guessed_keys: The paths of the keys that the library has guessed. The write fails if the schema lacks one of
+            them. Any other unknown field is only pruned, because a CRD may lag behind its operator.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
         turn_group: If set, the call takes turns with all reconciles' calls of that group to the same object.
     """
@@ -142,7 +143,7 @@ class Verb(ABC):
         self.body = body
         self.digest = digest
         self.owned = owned
-        self.validates_fields = isinstance(body, InstanceBody) and body.has_guessed_keys
+        self.guessed_keys = body.guessed_keys if isinstance(body, InstanceBody) else ()
         self._controller_reference: Reference | None = None
 
     @property
@@ -254,8 +255,13 @@ class Verb(ABC):
 
     async def send(self, request: Request) -> KubeObject | None:
         """Send the request and return the object in the response, or None if nothing was written."""
-        if self.validates_fields:
-            request = request._replace(query={**request.query, "fieldValidation": "Strict"})
+        if self.guessed_keys:
+            try:
+                return await self.reconcile.write(self.resource, self.key, request.strict())
+            except ApiError as error:
+                # Strict validation covers the whole body, such as the `observedGeneration` that we add to a condition.
+                if not rejects_only_other_fields(error, self.resource, self.guessed_keys):
+                    raise
         return await self.reconcile.write(self.resource, self.key, request)
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:  # noqa: ARG002 - for subclasses

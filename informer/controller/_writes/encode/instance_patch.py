@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from informer._codec.json_equality import same_json
@@ -17,10 +17,11 @@ class InstanceBody(dict[str, Any]):
     """A body that was encoded from instances.
 
     Attributes:
-        has_guessed_keys: The library has derived a key from an attribute's name, so the schema may spell it differently.
+        guessed_keys: The path of each key that was derived from an attribute's name, and that the schema may spell
+            differently.
     """
 
-    has_guessed_keys = False
+    guessed_keys: Sequence[Path] = ()
 
 
 class InstancePatch(InstanceBody):

@@ -97,7 +97,8 @@ class InstanceWriter:
     whole_object: bool
     find_stored: Callable[[Mapping[str, Any]], StoredObject]
     status_mode: StatusMode | None = None
-    _has_guessed_keys: bool = field(default=False, init=False)
+    tracks_dicts: bool = False
+    _guessed_keys: list[Path] = field(factory=list, init=False)
     _read_times: set[datetime] = field(factory=set, init=False)
 
     def encode(self, body: Body) -> dict[str, Any]:
@@ -113,7 +114,7 @@ class InstanceWriter:
             if not encoder.classes:
                 return dict(written)
             encoded = self._write_back(written, encoder.classes)
-        encoded.has_guessed_keys = self._has_guessed_keys
+        encoded.guessed_keys = self._guessed_keys
         return encoded
 
     def reject_read_classes(self, value: Any) -> None:
@@ -338,19 +339,24 @@ class InstanceWriter:
     # ------------------------------------------------------------------ keys that the class does not name
 
     def _guess_key(self, encoded: EncodedInstance, key: str, path: Path, *, is_reconciled: bool) -> str:
+        """Choose the key for a new field, and note it for the server to confirm if a wrong key could lose a value."""
+        chosen = self._choose_key(encoded, key, path, is_reconciled=is_reconciled)
+        is_single_word = key == encoded.guessed[key]  # which has only one plausible spelling
+        if not is_single_word and encoded[key] is not None:
+            self._guessed_keys.append((*path, chosen))
+        return chosen
+
+    def _choose_key(self, encoded: EncodedInstance, key: str, path: Path, *, is_reconciled: bool) -> str:
         """Choose the JSON key for an attribute that the stored object lacks. `key` is its name in camelCase.
 
         The real key may be spelled differently, such as `podIP` for `pod_ip`. We use the spelling of the reconciled
-        object, or the spelling of other objects if it can be trusted. Otherwise we keep `key`. In any case
-        the request asks the server to reject a key that is not in the schema.
+        object, or the spelling of other objects if it can be trusted. Otherwise we keep `key`.
 
         A spelling with hyphens is never carried to another object, because existing programs rely on getting `key`
         there. It is used only if `is_reconciled` says that the reconciled object itself is being written.
         """
         cls = type(encoded.instance)
         name = encoded.guessed[key]
-        if key != name:  # a single word has only one plausible spelling
-            self._has_guessed_keys = True
         attribute = f"{cls.__name__}.{name}"
         spellings_by_reader = {reader: reader.spellings(cls, name) for reader in self._readers}
         spellings = {one for found in spellings_by_reader.values() for one in found}

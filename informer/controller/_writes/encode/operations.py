@@ -8,6 +8,7 @@ from typing import Any
 from attrs import frozen
 
 from informer._codec.json_patch import Operation, Steps, steps_of
+from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer.controller._writes.encode.body import encode_values, reject_read_classes
 from informer.controller._writes.encode.instance_patch import InstanceBody
@@ -32,13 +33,13 @@ class Operations:
         items: The operations, with only JSON types in them.
         written: The paths at which the operations set or remove a value.
         mentioned: All paths in the operations, including those that are only read.
-        has_guessed_keys: A value has a key that the library has derived from an attribute's name.
+        guessed_keys: The paths in the object of the keys that the library has derived from attributes' names.
     """
 
     items: Sequence[Operation]
     written: Sequence[Steps]
     mentioned: Sequence[Steps]
-    has_guessed_keys: bool = False
+    guessed_keys: Sequence[Path] = ()
 
     @property
     def without_tests(self) -> list[Operation]:
@@ -76,15 +77,31 @@ def encode_operations(reconcile: ReconcileWriter, resource: Resource, given: obj
         _validate(f"operations[{number}]", operation)
     encoded = encode_values(reconcile, resource, {"operations": list(given)})
     items = encoded["operations"]
+    guessed_keys: Sequence[Path] = ()
     if isinstance(encoded, InstanceBody):
         reject_read_classes(reconcile, resource, _replacing_values(given))
+        guessed_keys = _paths_in_object(items, encoded.guessed_keys)
 
     written = [steps_of(one["path"]) for one in items if one["op"] != "test"]
     written += [steps_of(one["from"]) for one in items if one["op"] == "move"]
     read = [steps_of(one["path"]) for one in items if one["op"] == "test"]
     read += [steps_of(one["from"]) for one in items if one["op"] == "copy"]
-    has_guessed_keys = isinstance(encoded, InstanceBody) and encoded.has_guessed_keys
-    return Operations(items, written, mentioned=written + read, has_guessed_keys=has_guessed_keys)
+    return Operations(items, written, mentioned=written + read, guessed_keys=guessed_keys)
+
+
+def _paths_in_object(operations: Sequence[Operation], paths: Sequence[Path]) -> list[Steps]:
+    """Translate paths such as `operations[0].value.podIp` to the places where the operations put those fields."""
+    found = [
+        (*steps_of(operations[int(number)]["path"]), *map(str, inside))
+        for _, number, _, *inside in paths
+        if operations[int(number)]["op"] != "test"
+    ]
+    for operation in operations:
+        if operation["op"] in {"move", "copy"}:
+            source = steps_of(operation["from"])
+            target = steps_of(operation["path"])
+            found += [target + path[len(source) :] for path in found if path[: len(source)] == source]
+    return found
 
 
 def _replacing_values(operations: Sequence[Operation]) -> list[Any]:

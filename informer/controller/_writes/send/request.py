@@ -42,6 +42,10 @@ class Request(NamedTuple):
         """Whether the body is a JSON merge patch."""
         return self.content_type == _MERGE_PATCH
 
+    def strict(self) -> Request:
+        """Return a request that the server rejects if it would otherwise prune a field."""
+        return self._replace(query={**self.query, "fieldValidation": "Strict"})
+
     @classmethod
     def merge_patch(cls, patch: Mapping[str, Any], subresource: str = "") -> Request:
         """Return the request for a JSON merge patch."""

@@ -20,7 +20,7 @@ from informer._core.resource import Resource
 from informer.controller._writes.encode.change import Change
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.reconcile_writer import ReconcileWriter, may_have_been_stored
-from informer.controller._writes.send.request import patch_verb
+from informer.controller._writes.send.request import Request, patch_verb
 from informer.controller._writes.verb import Attempt, Base
 from informer.controller._writes.verbs.ignored_fields import has_status_subresource
 from informer.controller._writes.verbs.patch import MergePatch
@@ -36,7 +36,6 @@ class Edit(MergePatch):
     def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, change: Change) -> None:
         super().__init__(reconcile, resource, key, {})
         self._change = change
-        self.validates_fields = True
         # The precondition and the error of a failed request that the server may have stored, or may still store.
         self._in_doubt: tuple[str, ApiError] | None = None
 
@@ -84,6 +83,10 @@ class Edit(MergePatch):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Check nothing, because the function has seen the lists of the state in the precondition."""
+
+    async def request(self, attempt: Attempt) -> Request:
+        """Have the server reject any unknown field. If it were pruned, every later edit would send it again."""
+        return (await super().request(attempt)).strict()
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
         """Retry a conflict, and remember a request whose outcome is unknown."""

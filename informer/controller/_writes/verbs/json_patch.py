@@ -48,7 +48,7 @@ class _JsonPatch(MergePatch):
         self._verified: KubeObject | None = None
         super().__init__(reconcile, resource, key, {})
         self.digest = hash((self.subresource, canonical_json(operations.items)))
-        self.validates_fields = operations.has_guessed_keys
+        self.guessed_keys = operations.guessed_keys
 
     # ------------------------------------------------------------------ predicting the result
 

@@ -14,7 +14,7 @@ from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, is_gone, is_unknown_path, not_served
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._writes.conditions import Condition, merge_conditions
+from informer.controller._writes.conditions import CONDITIONS, Condition, merge_conditions
 from informer.controller._writes.encode.instance_patch import InstancePatch
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
@@ -82,6 +82,8 @@ class StatusPatch(ReadingStatusPatch):
         super().__init__(reconcile, resource, key, patch)  # `choose_base` adds the conditions to the digest
         self._conditions = conditions
         self._replace = replace
+        if conditions:  # they are sent in place of the patch's own list
+            self.guessed_keys = [path for path in self.guessed_keys if path[:2] != CONDITIONS]
         # `observedGeneration` is fixed now, so that a retry after a conflict does not claim to have seen a newer spec.
         if generation is None and reconcile.object and self.targets_reconciled_object:
             generation = reconcile.object.metadata.generation
