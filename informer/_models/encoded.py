@@ -59,6 +59,18 @@ class EncodedInstance(dict[str, Any]):
         return nearest_first(key, spellings)
 
 
+class EncodedDict(dict[str, Any]):
+    """A copy of a dict that knows its original, so that an edit can recognize a `TypedDict` that was changed in place.
+
+    Attributes:
+        original: The caller's dict, however often it was copied on the way.
+    """
+
+    def __init__(self, source: object, fields: Mapping[str, Any]) -> None:
+        super().__init__(fields)
+        self.original: object = source.original if isinstance(source, EncodedDict) else source
+
+
 def instances_in(encoded: Any) -> Iterator[EncodedInstance]:
     """Yield each instance in an encoded value, at any depth."""
     pending = [encoded]

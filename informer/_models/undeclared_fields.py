@@ -2,7 +2,8 @@
 
 A write replaces a list as a whole, so the fields that a class does not declare must be copied from the stored items. A
 changed copy needs those fields and a new item must not get them, but the two can look the same. An item is therefore
-*recognized* only if it is the very instance that was read, has an old item's name, or equals an old item.
+*recognized* only if it is the very instance that was read, is the very dict that was read from this list, has an old
+item's name, or equals an old item.
 
 Any other item is paired by similarity or position (see `list_items`), which keeps the stored formats and spellings. If
 it would inherit an undeclared field that way, or may be a copy of an item whose undeclared fields would be lost, the
@@ -11,13 +12,13 @@ write raises.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, TypeAlias
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path, path_text
-from informer._models.encoded import EncodedInstance, has_instances
+from informer._models.encoded import EncodedDict, EncodedInstance, has_instances
 from informer._models.list_items import have_names, pair_items, pair_with_stored
 from informer._models.position import Position, is_comparable, key_in, undeclared, with_stored_map_keys
 
@@ -48,7 +49,8 @@ def continued_items(
     Raises:
         ValueError: Undeclared fields depend on whether an item is new or is a changed copy.
     """
-    as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := origin_of(item))}
+    same_dicts = _same_dicts(at.written, old)
+    as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := same_dicts.get(n) or origin_of(item))}
     # An item with an origin takes part as it was read. It then claims its own old item, however much it has changed.
     items = [as_read.get(n, item) for n, item in enumerate(at.written)]
     claimed = {*map(id, as_read.values())}
@@ -61,7 +63,7 @@ def continued_items(
     guessed = copies & _guessed(items, old, pairs, removed)
     inherited = {n: {*_inherited(items[n], *old[pairs[n]], origin_of)} for n in guessed}
     if replaces:
-        return {n: old[m] for n, m in pairs.items() if not inherited.get(n)}
+        return same_dicts | {n: old[m] for n, m in pairs.items() if not inherited.get(n)}
 
     unrecognized = [items[n] for n in guessed | (copies - pairs.keys())]
     in_doubt = {*_lost(removed, unrecognized)}.union(*inherited.values())
@@ -71,7 +73,7 @@ def continued_items(
             f" {_named(in_doubt)}, which its class does not declare. Declare those fields, change the item in place in"
             " context.edit(…, model=…), or edit without model=. To drop them from a status, pass replace=True"
         )
-    return {n: old[m] for n, m in pairs.items()}
+    return same_dicts | {n: old[m] for n, m in pairs.items()}
 
 
 def reject_replaced_items(path: Path, items: Sequence[Any], stored: Sequence[Any]) -> None:
@@ -84,6 +86,18 @@ def reject_replaced_items(path: Path, items: Sequence[Any], stored: Sequence[Any
             f"this patch would erase {_named(lost)} from an item of {path_text(path)}, because the item's class does not"
             " declare that. To keep it, call context.edit(). To erase it, write the items as dicts"
         )
+
+
+def _same_dicts(items: Sequence[Any], old: Sequence[OldItem]) -> dict[int, OldItem]:
+    """Return the old item for the index of each item that is the very dict that was read from this list.
+
+    A dict is not recognized in any other list, whose schema may lack its undeclared fields.
+    """
+    found = [(id(read.original), (read, stored)) for read, stored in old if isinstance(read, EncodedDict)]
+    places = Counter(identity for identity, _ in found)  # a caching converter can return one dict for several items
+    known = {identity: item for identity, item in found if places[identity] == 1}
+    identities = {n: id(item.original) for n, item in enumerate(items) if isinstance(item, EncodedDict)}
+    return {n: known[identity] for n, identity in identities.items() if identity in known}
 
 
 def _guessed(
@@ -107,8 +121,10 @@ def _inherited(written: Any, read: Any, stored: Any, origin_of: _OriginOf) -> It
     """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
     if all(isinstance(value, list) for value in (written, read, stored)):
         old = pair_with_stored(read, stored)
+        same_dicts = _same_dicts(written, old)
         for n, m in pair_items(written, read).items():
-            yield from _inherited(written[n], *old[m], origin_of)
+            if n not in same_dicts:
+                yield from _inherited(written[n], *old[m], origin_of)
     if not isinstance(written, dict) or origin_of(written):
         return
     at = Position((), written, read, stored)
@@ -130,6 +146,8 @@ def _lost(removed: Sequence[OldItem], unrecognized: Sequence[Any]) -> Iterator[s
 
 
 def _class_of(encoded: Any) -> type:
+    if isinstance(encoded, EncodedDict):
+        return dict
     return type(encoded.instance if isinstance(encoded, EncodedInstance) else encoded)
 
 

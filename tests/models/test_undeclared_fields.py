@@ -9,7 +9,7 @@ import pytest
 
 from tests.controller.operating import writes
 from tests.controller.writes.test_instances import replaced
-from tests.models.editing import edited
+from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled_status, written_back
 
@@ -112,14 +112,14 @@ async def test_copy_of_one_of_two_items_that_look_equal(server, call):
 
 
 async def test_renamed_typed_dict(server):
-    """When a `TypedDict` in a list is renamed, the edit should raise instead of losing its undeclared fields."""
+    """When a `TypedDict` in a list is replaced by a renamed copy, the edit should raise instead of losing its undeclared fields."""
 
     class Item(TypedDict):
         name: str
 
     spec = make("attrs", parts=(list[Item], REQUIRED))
     with pytest.raises(ValueError, match="must keep x,"):
-        await edited(server, spec, {"parts": [{"name": "a", "x": 1}]}, lambda spec: spec.parts[0].update(name="b"))
+        await edited(server, spec, {"parts": [{"name": "a", "x": 1}]}, setting(parts=[Item(name="b")]))
 
 
 @each_call

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from attrs import frozen
 
 from informer._models.duration import Duration
-from informer._models.encoded import EncodedInstance
+from informer._models.encoded import EncodedDict, EncodedInstance
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.schemas import PydanticField
@@ -164,7 +164,8 @@ class _Annotator:
             case Mapping(), dict() if len(value) == len(written):
                 # JSON mode has turned keys such as numbers and enum members into strings.
                 by_string = {str(key.value if isinstance(key, Enum) else key): item for key, item in value.items()}
-                return {key: self.annotate(value.get(key, by_string.get(key)), item) for key, item in written.items()}
+                fields = {key: self.annotate(value.get(key, by_string.get(key)), item) for key, item in written.items()}
+                return EncodedDict(value, fields)
             case _, dict():
                 return self._annotate_instance(value, written)
             case AbstractSet(), list():

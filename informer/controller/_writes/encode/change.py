@@ -47,6 +47,7 @@ class Change:
             resource,
             whole_object=False,
             find_stored=lambda _metadata: StoredObject(obj),
+            tracks_dicts=self.model is not None,
         )
         read = None if self.model is None else instances.snapshot(copy)  # before the function changes it in place
         edited = instances.encode_edited(self._call(copy), read, obj)

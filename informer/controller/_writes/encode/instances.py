@@ -89,6 +89,7 @@ class InstanceWriter:
         whole_object: The body is for an apply or a create, and not for a merge patch.
         find_stored: Returns the object that is written, given the encoded `metadata` of the body.
         status_mode: How a patch of the status subresource treats unset defaults. None for any other write.
+        tracks_dicts: The write is an edit with a model, which must recognize the dicts that it has handed out.
     """
 
     writer: Writer
@@ -170,6 +171,7 @@ class InstanceWriter:
             warn,
             strict,
             self._read_times,
+            self.tracks_dicts,
         )
 
     @cached_property

@@ -23,7 +23,7 @@ from informer._client.http.base import Transport
 from informer._core.problems import Path, path_text
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration
-from informer._models.encoded import EncodedInstance
+from informer._models.encoded import EncodedDict, EncodedInstance
 from informer._models.leaves import is_leaf, serializing
 from informer._models.metadata import Metadata
 from informer._models.pydantic import json as pydantic_json
@@ -75,6 +75,7 @@ class JsonEncoder:
             instance that is only compared.
         read_times: The datetimes without a zone that a model has read. An encoder that is not strict adds to them, and
             a strict one accepts them, because they are stored already.
+        tracks_dicts: Each dict becomes an `EncodedDict`, which knows the original.
         classes: The classes of all instances that were encoded so far.
     """
 
@@ -86,6 +87,7 @@ class JsonEncoder:
     warn: Callable[[Path, str], None]
     strict: bool = True
     read_times: set[datetime] = attrs.Factory(set)
+    tracks_dicts: bool = False
     classes: set[type] = attrs.Factory(set)
 
     def encode(self, value: Any, path: Path = ()) -> Any:
@@ -98,12 +100,12 @@ class JsonEncoder:
         if type(value) is str and value.isascii():
             return value
         # Plain JSON takes one stack frame for each level, so that it can be as deep as any valid object.
-        if type(value) is dict:
+        if type(value) is dict or type(value) is EncodedDict:
             fields = {}
             for key, field in value.items():
                 name = key if type(key) is str and key.isascii() else self._key(key, path)
                 fields[name] = self.encode(field, (*path, name))
-            return fields
+            return EncodedDict(value, fields) if self.tracks_dicts else fields
         if type(value) is list:
             items = []
             for index, item in enumerate(value):
@@ -312,7 +314,7 @@ def _convert_timedeltas(value: Any, convert: Callable[[timedelta], object]) -> A
             for key, field in value.items():  # as in `encode`, a comprehension would take a second stack frame
                 if field is not msgspec.UNSET:
                     fields[key] = _convert_timedeltas(field, convert)
-            return fields
+            return EncodedDict(value, fields)
         case AbstractSet():
             return {_convert_timedeltas(item, convert) for item in value}
         case tuple():  # it may be an item of a set, and must then stay hashable

@@ -1,0 +1,123 @@
+"""An edit recognizes a `TypedDict` by its identity, in the list from which it was read."""
+
+from functools import cache
+from typing import TypedDict
+
+import attrs
+import pytest
+
+from tests.controller.operating import WEBSITES, once, website
+from tests.controller.writes.test_instances import replaced
+from tests.models.editing import edited
+from tests.models.reading import LIBRARIES, REQUIRED, make
+
+FIRST = {"port": 1, "timeout": "1s"}
+SECOND = {"port": 2, "timeout": "2s"}
+
+
+class Rule(TypedDict):
+    port: int
+
+
+@pytest.fixture(params=[*LIBRARIES, "TypedDict"])
+def edit(request, server):
+    """Return a function that edits a stored spec, whose class has the lists `rules` and `old`, through a dict of both."""
+    library = request.param
+    rule = Rule
+    if library == "pydantic":  # before Python 3.12, pydantic takes only this TypedDict
+        rule = pytest.importorskip("typing_extensions").TypedDict("Rule", {"port": int})
+    if library == "TypedDict":
+        spec = TypedDict("spec", {"rules": list[rule], "old": list[rule]})  # noqa: UP013
+        model = TypedDict("model", {"spec": spec})  # noqa: UP013
+    else:
+        spec = make(library, "Spec", rules=(list[rule], REQUIRED), old=(list[rule], REQUIRED))
+        model = make(library, spec=(spec, REQUIRED))
+
+    async def run(change):
+        def change_site(site):
+            lists = site["spec"] if library == "TypedDict" else {"rules": site.spec.rules, "old": site.spec.old}
+            change(lists["rules"], lists["old"])
+            return site
+
+        server.create(WEBSITES, website() | {"spec": {"rules": [FIRST, SECOND], "old": []}})
+        return (await once(server, lambda _, context: context.edit(WEBSITES, "a", change_site, model=model)))["spec"]
+
+    return run
+
+
+async def test_item_that_is_changed_in_place(edit):
+    """When an item without a name is changed in place, it should keep its undeclared fields."""
+    spec = await edit(lambda rules, _: rules[0].update(port=3))
+    assert spec["rules"] == [FIRST | {"port": 3}, SECOND]
+
+
+async def test_items_that_are_changed_and_reordered(edit):
+    """When items take each other's values and places beside a new item, each should keep its own undeclared fields."""
+
+    def change(rules, _):
+        rules[0]["port"], rules[1]["port"] = 2, 1
+        rules.reverse()
+        rules.insert(0, {"port": 2})
+
+    assert (await edit(change))["rules"] == [{"port": 2}, SECOND | {"port": 1}, FIRST | {"port": 2}]
+
+
+async def test_item_that_is_changed_while_another_is_removed(edit):
+    """When an item gets the value of a removed one, it should not get that item's undeclared fields."""
+
+    def change(rules, _):
+        rules[-1].update(rules.pop(0))
+
+    assert (await edit(change))["rules"] == [SECOND | {"port": 1}]
+
+
+async def test_changed_copy(edit):
+    """When an item is replaced by a changed copy, the edit should raise."""
+
+    def change(rules, _):
+        rules[0] = {**rules[0], "port": 3}
+
+    with pytest.raises(ValueError, match="must keep timeout,"):
+        await edit(change)
+
+
+async def test_items_in_another_list(edit):
+    """When items are also put into another list, they should have only their declared fields there."""
+    spec = await edit(lambda rules, old: old.extend(rules))
+    assert spec == {"rules": [FIRST, SECOND], "old": [{"port": 1}, {"port": 2}]}
+
+
+async def test_item_in_a_list_of_lists(server):
+    """When an item of a nested list is changed in place, it should keep its undeclared fields."""
+    cls = make("attrs", rows=(list[list[Rule]], REQUIRED))
+    spec = await edited(server, cls, {"rows": [[FIRST], [SECOND]]}, lambda spec: spec.rows[1][0].update(port=3))
+    assert spec == {"rows": [[FIRST], [SECOND | {"port": 3}]]}
+
+
+async def test_item_inside_a_changed_copy(server):
+    """When an item's list belongs to a copied instance that has no undeclared fields, the item should be recognized."""
+    group = make("attrs", "Group", size=(int, 0), rules=(list[Rule], REQUIRED))
+
+    def change(spec):
+        spec.groups[0] = replaced(spec.groups[0], size=2)
+        spec.groups[0].rules[0]["port"] = 3
+
+    stored = {"groups": [{"size": 1, "rules": [FIRST]}]}
+    spec = await edited(server, make("attrs", groups=(list[group], REQUIRED)), stored, change)
+    assert spec == {"groups": [{"size": 2, "rules": [FIRST | {"port": 3}]}]}
+
+
+async def test_one_dict_for_several_items(server):
+    """When a class uses one dict for two items, neither should get the other's undeclared fields."""
+    shared = cache(lambda port: Rule(port=port))
+
+    @attrs.define
+    class Spec:
+        rules: list[Rule]
+
+        def __attrs_post_init__(self):
+            self.rules = [shared(rule["port"]) for rule in self.rules]
+
+    stored = [FIRST, SECOND | {"port": 1}]
+    spec = await edited(server, Spec, {"rules": stored}, lambda spec: spec.rules.append({"port": 3}))
+    assert spec == {"rules": [*stored, {"port": 3}]}
