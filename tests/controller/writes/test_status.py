@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Literal
 
 import attrs
 import msgspec
 import pytest
 
-from informer import ApiError, Resource
+from informer import ApiError, Duration, Resource
 from informer.controller import Condition
 from tests.controller.operating import WEBSITES, once, owning, website
 from tests.controller.writes.stepping import before_writes, stepping, warnings
@@ -230,6 +231,64 @@ async def test_unset_pydantic_fields_keep_their_stored_values(server, typed, thr
     cls = status_class("pydantic")
     await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
     assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
+
+
+@with_and_without_a_model
+@both_methods
+async def test_unset_pydantic_field_that_keeps_its_value_is_logged_once(server, caplog, typed, through):
+    """When unset fields keep other values than their defaults, it should warn once for each, except for conditions."""
+    server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
+    cls = status_class("pydantic")
+    await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
+    ready, url = warnings(caplog)
+    assert "field ready keeps its stored value, because this Status leaves it unset" in ready
+    assert "replace=True" in ready
+    assert "field url keeps" in url
+    assert "a.test" not in url
+
+
+async def test_unset_field_in_a_map_of_instances_is_logged_once(server, caplog):
+    """When instances of one class in a map leave a stored field unset, it should warn once for that class and field."""
+    stored = {"name": "old", "ready": True}
+    server.patch(WEBSITES, "a", {"status": {"zones": {"a": stored, "b": stored}}}, namespace="shop")
+    zone = make("pydantic", "Zone", name=(str, ""), ready=(bool, False))
+    cls = make("pydantic", "Status", zones=(dict[str, zone], {}))
+    await write_status(server, cls, cls(zones={key: zone(name="new") for key in "ab"}), typed=True)
+    (warning,) = warnings(caplog)
+    assert "ready keeps its stored value, because this Zone" in warning
+
+
+@pytest.mark.parametrize(
+    "status",
+    [lambda read: read.model_copy(update={"phase": "Failed"}), lambda _: {"phase": "Failed"}],
+    ids=["copy", "dict"],
+)
+async def test_no_warning_for_a_partial_update_that_the_warning_advises(server, caplog, status):
+    """When the status is patched with a dict, or with a copy of the status that was read, it should not warn."""
+    server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
+    model = make("pydantic", status=(status_class("pydantic") | None, None))
+    await run(server, model, lambda site, context: context.patch_status(status(site.status)))
+    assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
+    assert warnings(caplog) == []
+
+
+async def test_no_warning_if_the_stored_value_is_another_form_of_the_default(server, caplog):
+    """When an unset field is stored as `60s` and its default is one minute, it should not warn."""
+    server.patch(WEBSITES, "a", {"status": {"period": "60s"}}, namespace="shop")
+    cls = make("pydantic", "Status", phase=(str, ""), period=(Duration, Duration.parse("1m")))
+    await write_status(server, cls, cls(phase="Failed"), typed=True)
+    assert warnings(caplog) == []
+
+
+async def test_no_warning_for_another_class_of_a_union(server, caplog):
+    """When another class of a union replaces the stored one, it should not warn, because no field is kept."""
+    server.patch(WEBSITES, "a", {"status": {"source": {"kind": "git", "ready": True}}}, namespace="shop")
+    git = make("pydantic", "Git", kind=(Literal["git"], "git"), ready=(bool, False))
+    image = make("pydantic", "Image", kind=(Literal["image"], "image"), ready=(bool, False))
+    cls = make("pydantic", "Status", source=(git | image | None, None))
+    await write_status(server, cls, cls(source=image()), typed=True)
+    assert status_of(server, WEBSITES) == {"source": {"kind": "image", "ready": False}}
+    assert warnings(caplog) == []
 
 
 @with_and_without_a_model

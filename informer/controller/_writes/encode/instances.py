@@ -240,10 +240,11 @@ class InstanceWriter:
             if self._may_be_edited_copy(obj, metadata):
                 read = self._round_trip(self.resource, obj, classes)
 
+        stored_status = None if obj is None else stored.get("status")
+        status = Position(("status",), written.get("status"), (read or {}).get("status"), stored_status)
         if self.status_mode == "replace":
-            unset_defaults.include_defaults(written.get("status"))
-        elif self.status_mode == "merge" and obj is not None:
-            status = Position(("status",), written.get("status"), (read or {}).get("status"), stored.get("status"))
+            unset_defaults.include_defaults(status.written)
+        elif self.status_mode == "merge":
             unset_defaults.reject_unsent_removals(status)
 
         was_read = read is not None and self._metadata_was_read(written, read)
@@ -257,6 +258,8 @@ class InstanceWriter:
             assert obj is not None
             body = self._without_old_class(body, switch, obj)
         self._complete_owner_references(body, obj)
+        if self.status_mode == "merge":
+            self._warn_of_kept_fields(status, {switch.path for switch in comparison.switched})
 
         passed_on = comparison.passed_on
         if mode is not WriteMode.CHANGES:
@@ -406,6 +409,15 @@ class InstanceWriter:
     def _warn(self, path: Path, mistake: str) -> None:
         same_as = (self.resource, path[:2], mistake)  # a deeper path may contain the names of objects
         self.writer.warn_once(f"in a write to {self.resource}, {path_text(path)} is {mistake}", same_as)
+
+    def _warn_of_kept_fields(self, status: Position, switched: set[Path]) -> None:
+        for cls, key in unset_defaults.kept_fields(status, switched):
+            self.writer.warn_once(
+                f"in a write to {self.resource}, the status field {key} keeps its stored value, because this"
+                f" {cls.__name__} leaves it unset. To write the default, pass replace=True. To keep the value without"
+                " this warning, patch a dict, or a copy of the status that you have read",
+                (cls, key),
+            )
 
 
 @contextmanager

@@ -5,12 +5,13 @@ step. A msgspec Struct with `omit_defaults=True` omits its defaults, and a map l
 Neither shows whether the caller wants the stored value to stay.
 
 With `replace=True`, `include_defaults` adds the omitted fields to the patch. Without it, `reject_unsent_removals` raises
-where the caller's intent is unclear.
+where the caller's intent is unclear. An unset pydantic field is not rejected, because that is also how a deliberate
+partial update looks, so `kept_fields` only finds the ones to warn about.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import msgspec
@@ -61,6 +62,25 @@ def reject_unsent_removals(at: Position, *, in_instance: bool = False) -> None:
     for key in written.keys() - unset:
         field = Position((*path, key), written[key], read.get(key), stored.get(key_in(written, stored, key)))
         reject_unsent_removals(field, in_instance=in_instance)
+
+
+def kept_fields(at: Position, switched: Collection[Path]) -> Iterator[tuple[type, str]]:
+    """Yield the class and key of each unset pydantic field that keeps a stored value other than its default.
+
+    Nothing is kept at the `switched` paths, where another class of a union replaces the stored one.
+    """
+    path, written, read, stored = at
+    if not (isinstance(written, dict) and isinstance(stored, dict)) or path in switched:
+        return
+    read = read if isinstance(read, dict) else {}
+    for key, value in written.items():
+        field = Position((*path, key), value, read.get(key), stored.get(key_in(written, stored, key)))
+        if field.stored is None or field.path == CONDITIONS:
+            continue
+        if not (isinstance(written, EncodedInstance) and key in written.unset):
+            yield from kept_fields(field, switched)
+        elif not any(same_json(value, form) for form in (field.stored, read.get(key, field.stored))):
+            yield type(written.instance), key
 
 
 def _reset_defaults(written: EncodedInstance, read: dict[str, Any], stored: dict[str, Any]) -> list[str]:
