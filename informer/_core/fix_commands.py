@@ -23,8 +23,7 @@ from typing import Any, NamedTuple, Protocol
 
 from informer._core import fix_values
 from informer._core.fix_values import MARK, NewValue
-from informer._core.masking import MASK
-from informer._core.problems import Path, Problem, excerpt
+from informer._core.problems import HIDDEN_KEY, Path, Problem, excerpt
 from informer._core.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
@@ -84,9 +83,10 @@ def commands(entry: _InvalidObject) -> tuple[str, ...]:
 def advice(entry: _InvalidObject) -> Advice:
     """Return the commands for the log, Events and terminal output: short patches if possible, else `kubectl edit`."""
     patches = _patch_commands(entry, short=True)
-    if None not in patches:
+    under_hidden_keys = [problem for problem in entry.problems if problem.no_command == HIDDEN_KEY]
+    if None not in patches and not (under_hidden_keys and _addressable(entry)):
         return Advice(tuple(command for command in patches if command))
-    problems = _fixable(entry.problems)
+    problems = [*_fixable(entry.problems), *under_hidden_keys]
     fields = ", ".join(excerpt(problem.path_text) for problem in problems[:_FIELDS_NAMED])
     if len(problems) > _FIELDS_NAMED:
         fields += f" and {len(problems) - _FIELDS_NAMED} more"
@@ -302,9 +302,7 @@ def _needs_version_test(problem: Problem, resource: Resource) -> bool:
 
 def _can_test(value: str) -> bool:
     """Return whether a `test` operation can compare this JSON value after kubectl has parsed it as YAML."""
-    if MASK in value:
-        return False
-    try:  # This also fails for an object, a list or a long value, which `Problem` has shortened.
+    try:  # This also fails for an object, a list or a hidden string, which `Problem` has replaced.
         json.loads(value, parse_constant=_reject, parse_int=_int64, parse_float=_finite)
     except ValueError:
         return False

@@ -1,97 +1,127 @@
-"""Remove what may be a password from the values and messages that describe an invalid object.
+"""Masks what a problem's reason repeats of the strings that `quoting` hides.
 
-Any resource can hold one, and a valid password often stands right beside the fault.
+A validator or a parser may print such a string, or a part of it. But a reason also shares ordinary words with the
+descriptions in an object, and those must stay. `HiddenStrings.mask` therefore looks for two things:
+
+1. A whole hidden string, or a whole line of one (`_mask_whole`).
+2. A *piece* of the reason that occurs in a hidden string. A piece is a quotation, or an unusual word (`pieces`).
+
+Every reason has passed through `excerpt`, so it is short, and consists of printable ASCII.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
+from contextlib import suppress
 
-MASK = "***"
+from informer._core.quoting import MASK, may_quote, random_words
 
-# `user:password`. A string may be invalid just because its password has a slash, a space or an `@`, so the password
-# extends to the last `@`.
-_PAIR = r"[^\s:]*+:(?!//).*"
-# In a message, the colon must be neither punctuation nor part of a scheme such as `jdbc:mysql://`.
-_PAIR_IN_MESSAGE = r"""[^\s:'"]*+:(?!\s|(?:\w++:)*+//).*"""
-_USER_INFO = re.compile(
-    rf"""(?:
-        (?<=://) (?: {_PAIR} | [^\s/]+ )  # in a URL, where a token may stand alone
-      | (?<=^") {_PAIR}                   # in a JSON string
-      | (?:                               # in a message, at the start of
-            (?<=') (?=[^']*@)             #   a quotation with an `@` in it,
-          | (?<=") (?=[^"]*@)
-          | (?<!\S) (?=\S*@)              #   or a word with one,
-          | (?<=(?<!\S)['"]) (?=\S*@)     #   which may begin with a quote
-        )
-        {_PAIR_IN_MESSAGE}
-    )(?=@)""",
-    re.DOTALL | re.VERBOSE,
+MIN_CHARACTERS = 4  # a shorter string would match a part of almost any reason
+MIN_PHRASE_CHARACTERS = 10  # a shorter phrase, such as "the port", is a coincidence
+
+FROM_THE_PROGRAM = re.compile(
+    r"""((?:match(?:ing)? (?:pattern|regex)) (?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|\(raised at \S+:\d+\))"""
 )
-_IMAGE_DIGEST = re.compile(r"@sha(?:256|384|512):")
-# The name and the `=` of a secret in a query or a connection string, such as `?access_token=` or `Pwd =`. A `key=` on
-# its own is more often a label. In JSON or a repr, a tab or a line break is written as an escape.
-_SECRET_NAME = re.compile(
-    r"(?:(?:pass|pwd|token|secret|auth|credential)[\w.-]{0,30}+|(?<=[\w?&;.-])key|sig|signature)(?:\s|\\[tnr])*+=",
-    re.IGNORECASE,
-)
-# Where the repr of a dict, of a list of strings or of an instance begins. A list of the allowed values is constant.
-_CONTAINER = re.compile(
-    r"""\{b?['"][^'"]*+['"]:|(?<![\w\]])(?<!must be in )(?<!one of )\[(?:b?['"]|[{\[])|(?<=\w)\(\w+=(?=.*['"])"""
-)
-# pydantic's errors quote their input with its middle cut out, so that neither a URL nor a dict can be recognized in it.
-_PYDANTIC_INPUT = re.compile(r"(?<=input_value=).*")
-_CLOSING = {"{": "}", "[": "]", "(": ")"}
-_MESSAGE_CHARACTERS = 2000  # more than a problem shows
+"""The parts of a reason that look unusual, but are never masked: a pattern, and a file and line."""
+
+_QUOTATION = re.compile(r"""(?:(?<!\w)|(?<=\bb))(['"])(?P<text>.+?)\1(?!\w)""")
+# The text between spaces and masks, without the punctuation around it.
+_WORD = re.compile(r"""[^\s'"`(<\[*.,:;)>\]](?:(?:(?!\*\*\*)\S)*[^\s'"`.,:;)>\]*])?""")
+_ORDINARY_WORD = re.compile(r"[A-Za-z]{1,7}|[A-Za-z]+'[a-z]{1,2}")
+_CODE = re.compile(r"(?=.*\d).{8,}")  # may be quoted as a value, but is too specific to be a coincidence
+_SCHEME = re.compile(r"^[a-z][a-z0-9+.-]{0,30}://", re.MULTILINE)
+_ESCAPE = re.compile(r"\\u[0-9a-f]{4}|(?:\\x|%)[0-9a-fA-F]{2}|\\[nrt]")
+_TRUNCATED = re.compile(r".*?(?=\.\.\.|\*\*\*)")
+_ADJACENT_MASKS = re.compile(r"\*\*\*(?:(?: |\\[nrt])*\*\*\*)+")
 
 
-def mask_credentials(text: str) -> str:
-    """Replace the user and password before an `@` with `MASK`, and also everything after a name such as `password=`.
+class HiddenStrings:
+    """Some strings that may not be quoted.
 
-    Nothing shows where such a parameter ends, because the separator of one format is part of a password in another.
+    Args:
+        texts: The hidden strings.
+        shown: Words that are never masked, because the object also has them as keys or as values that may be quoted.
     """
-    name = _SECRET_NAME.search(text)
-    shown_until = len(text) if name is None else name.end()
-    parts = []
-    position = 0
-    for user_info in _find_user_info(text):
-        if user_info.start() >= shown_until:
-            break
-        parts.append(text[position : user_info.start()] + MASK)
-        position = user_info.end()
-    # If the name is before the `@`, then either of them may be part of a password, so all the rest is masked already.
-    if position < shown_until:
-        parts.append(text[position:shown_until] + ("" if name is None else MASK))
-    return "".join(parts)
+
+    def __init__(self, texts: Iterable[str], shown: Container[str] = ()) -> None:
+        self._shown = shown
+        spellings = {spelling for text in texts if text not in shown for spelling in _spellings(text)}
+        lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
+        self._wholes = sorted(filter(_is_distinctive, spellings | lines), key=lambda whole: (-len(whole), whole))
+        # A scheme is no secret, and a reason often names the one that it requires.
+        self._all = _SCHEME.sub("", "\n".join(spellings))
+        self._without_spaces = _SCHEME.sub("", "\n".join(one for one in spellings if " " not in one))
+
+    def mask(self, reason: str) -> str:
+        """Return a reason in which `MASK` replaces the hidden strings and their parts."""
+        parts = FROM_THE_PROGRAM.split(reason)
+        parts[::2] = map(self._mask_part, parts[::2])
+        return "".join(parts)
+
+    def _mask_part(self, text: str) -> str:
+        folded = text.lower()
+        for whole in self._wholes:
+            if whole[:MIN_PHRASE_CHARACTERS] in folded:
+                text = _mask_whole(text, whole)
+        characters = [*text]
+        for piece, (start, end) in pieces(text):
+            if self._has(piece):
+                characters[start:end] = [MASK] * (end - start)
+        return _ADJACENT_MASKS.sub(MASK, "".join(characters))
+
+    def _has(self, piece: str) -> bool:
+        if piece in self._shown:
+            return False
+        folded = _SCHEME.sub("", piece.lower())
+        if len(folded) < MIN_CHARACTERS or folded not in self._all:
+            return False
+        if folded.isalpha() and may_quote(piece):
+            # "Input should be 'Fast' or 'Safe'" quotes neither a description nor the image `fastapi`.
+            return re.search(rf"(?<![a-z]){folded}(?![a-z])", self._without_spaces) is not None
+        return True
 
 
-def _find_user_info(text: str) -> Iterator[re.Match[str]]:
-    last_at = text.rfind("@")
-    while last_at >= 0 and _IMAGE_DIGEST.match(text, last_at):
-        last_at = text.rfind("@", 0, last_at)
-    # If the search ends at an `@`, then `.*` never fails, which keeps the time linear.
-    return _USER_INFO.finditer(text, 0, last_at + 1)
+def pieces(reason: str) -> Iterator[tuple[str, tuple[int, int]]]:
+    """Yield each piece of a reason that could reveal a secret, with the span to mask if it does."""
+    for quotation in _QUOTATION.finditer(reason):
+        yield quotation["text"], quotation.span("text")
+    for word in _WORD.finditer(reason):
+        if _ORDINARY_WORD.fullmatch(word[0]):
+            continue
+        for part in {word[0], word[0].partition("=")[2], *random_words(_ESCAPE.sub(" ", word[0]))}:
+            if _CODE.match(part) or not may_quote(part):
+                yield part, word.span()
 
 
-def mask_value(json_text: str) -> str:
-    """Return what may be shown of a JSON value: `{...}` or `[...]` if it has members, or else the masked scalar."""
-    opening = json_text.lstrip()[:1]
-    if opening == '"' and json_text.endswith('"'):
-        return mask_credentials(json_text[:-1]) + '"'
-    if opening not in {"{", "["}:
-        return mask_credentials(json_text)
-    is_empty = json_text.lstrip()[1:].strip() == _CLOSING[opening]
-    return opening + ("" if is_empty else "...") + _CLOSING[opening]
+def _spellings(text: str) -> set[str]:
+    """Return how a reason may spell a string, in lower case: as it is, as a repr, as JSON, or decoded from base64."""
+    texts = [text]
+    with suppress(ValueError):
+        texts.append(base64.b64decode(text, validate=True).decode())
+    forms = set()
+    for one in texts:
+        forms |= {one, repr(one)[1:-1], json.dumps(one)[1:-1], repr(one.encode(errors="replace"))[2:-1]}
+    # `excerpt` escapes as JSON does, except for quotes and backslashes.
+    return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\").lower() for form in forms}
 
 
-def mask_message(message: str) -> str:
-    """Return an exception's message without credentials, and without the dicts, lists and instances that it quotes."""
-    message = _PYDANTIC_INPUT.sub(MASK, mask_credentials(message)[:_MESSAGE_CHARACTERS])
-    found = _CONTAINER.search(message)
-    if found is None:
-        return message
-    opening = found[0][0]
-    _, closing, rest = message[found.start() :].rpartition(_CLOSING[opening])
-    is_last = closing and not {"'", '"'} & set(rest)  # otherwise the rest may quote more, or the repr was cut short
-    return f"{message[: found.start()]}{opening}...{_CLOSING[opening]}{rest if is_last else ''}"
+def _is_distinctive(text: str) -> bool:
+    is_phrase = " " in text and text.replace(" ", "").isalpha()
+    return len(text) >= (MIN_PHRASE_CHARACTERS if is_phrase else MIN_CHARACTERS)
+
+
+def _mask_whole(text: str, whole: str) -> str:
+    """Mask each occurrence of a string, also if its end has been truncated or masked already."""
+    start = 0
+    while (start := text.lower().find(whole[:MIN_PHRASE_CHARACTERS], start)) >= 0:
+        rest = text[start:].lower()
+        truncated = _TRUNCATED.match(rest)
+        if rest.startswith(whole):
+            text = text[:start] + MASK + text[start + len(whole) :]
+        elif truncated and truncated[0] and whole.startswith(truncated[0]):
+            text = text[:start] + MASK + text[start + truncated.end() :]
+        start += 1
+    return text

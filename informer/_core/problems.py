@@ -10,12 +10,15 @@ from typing import Literal, TypeAlias, get_args
 from attrs import evolve, field, frozen
 
 from informer._core.arguments import require_iterable, require_string
-from informer._core.masking import MASK, mask_credentials, mask_value
+from informer._core.credential_patterns import mask_credentials, mask_url_tokens
+from informer._core.masking import HiddenStrings
+from informer._core.quoting import MASK, may_quote_key, quote_json
 
 Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
+HIDDEN_KEY = "a patch would quote its key, which may be secret; use kubectl edit"
 SECRET_REASON = "the value is refused (not shown: it is secret)"  # noqa: S105 - not a password
 
 # The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
@@ -29,11 +32,6 @@ FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
-# Matches a JSON escape such as `\u003c`, which Go writes for `<`, `>` and `&`. The last alternative consumes other
-# escapes, so that the text after an escaped backslash is not mistaken for an escape.
-_ESCAPE = re.compile(r"\\(?:u00([2-7][0-9a-fA-F])|.)", re.DOTALL)
-# Longer input is not unescaped: it would be truncated even if it consisted only of six-character escapes.
-_DECODED = 6 * _VALUE_LIMIT
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
@@ -62,8 +60,8 @@ def _path(parts: Iterable[str | int]) -> Path:
 
 
 def masked_path(path: Path) -> Path:
-    """Return a path without the credentials of any URL that is the key of a map."""
-    return tuple(mask_credentials(f'"{part}')[1:] if isinstance(part, str) else part for part in path)
+    """Return a path in which `MASK` replaces each key that may not be quoted, such as a URL."""
+    return tuple(part if isinstance(part, int) or may_quote_key(part) else MASK for part in path)
 
 
 def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
@@ -84,22 +82,6 @@ def are_plain(values: Iterable[object]) -> bool:
     return all(isinstance(value, str) and value.isprintable() and not {'"', "\\"} & set(value) for value in values)
 
 
-def readable(text: str) -> str:
-    """Replace needless Unicode escapes of printable ASCII in JSON with their characters. Long input is unchanged."""
-    return _ESCAPE.sub(_readable, text) if len(text) <= _DECODED else text
-
-
-def _short_value(text: str) -> str:
-    require_string("the value of a Problem", text)
-    return excerpt(readable(mask_value(text)))
-
-
-def _readable(escape: re.Match[str]) -> str:
-    """Return the character for an escape that JSON does not require, and any other escape unchanged."""
-    character = chr(int(escape[1], 16)) if escape[1] else ""
-    return character if character.isprintable() and character not in {"", '"', "\\"} else escape[0]
-
-
 def _short_reason(text: str) -> str:
     require_string("each of reason, expected and no_command", text)
     return excerpt(text, _REASON_LIMIT)
@@ -107,21 +89,23 @@ def _short_reason(text: str) -> str:
 
 def _masked_reason(text: str) -> str:
     require_string("each of reason, expected and no_command", text)
-    return _short_reason(mask_credentials(text))
+    return _short_reason(mask_url_tokens(mask_credentials(text)))
 
 
 @frozen
 class Problem:
     """One invalid field of an object, as reported by a check or a decoder.
 
-    The constructor makes the strings safe to log. It truncates them, escapes unprintable characters, masks the
-    credentials of a URL, and drops the contents of an object or a list.
+    The constructor makes the strings safe to log. It truncates them, escapes unprintable characters, and drops the
+    contents of an object or a list. It hides a string unless that is an amount, a time or a short name, and its field
+    is not called `password`, `secret`, `token` or the like. In the reason, `***` replaces what is repeated of it.
 
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
-            field. If a key in it has credentials, they are masked, and no fix command is offered.
-        value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, the value of a secret field is `***`,
-            and a long value is truncated. Empty if the field is missing or unknown, or if the resource is sensitive.
+            field. A key that is a URL or a connection string is `***`, and then the log advises `kubectl edit`.
+        value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, a hidden string is
+            `*** (53 characters)`, and the value of a field that is declared secret is `***`. Empty if the field is
+            missing or unknown, or if the resource is sensitive. `QuarantinedObject.to_dict()` has the value itself.
         reason: Why the value is invalid.
         expected: A short description of a valid value, such as `a duration such as 10m`.
         expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown in an
@@ -141,7 +125,7 @@ class Problem:
     """
 
     path: Path = field(converter=_path)
-    value: str = field(converter=_short_value)
+    value: str
     reason: str = field(converter=_masked_reason)
     expected: str = field(default="", converter=_short_reason)
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
@@ -150,11 +134,16 @@ class Problem:
     expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
+        require_string("the value of a Problem", self.value)
+        shown, hidden = quote_json(self.value, self.path)
+        object.__setattr__(self, "value", excerpt(shown, _REASON_LIMIT))
+        if hidden:
+            object.__setattr__(self, "reason", HiddenStrings([hidden]).mask(self.reason))
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
         if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
             object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
-        if any(MASK in str(part) for part in self.path) and not self.no_command:
-            object.__setattr__(self, "no_command", "a patch would quote the credentials in its key; use kubectl edit")
+        if MASK in self.path and not self.no_command:
+            object.__setattr__(self, "no_command", HIDDEN_KEY)
 
     @property
     def path_text(self) -> str:

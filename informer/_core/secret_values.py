@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from informer._core.masking import MASK
 from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
+from informer._core.quoting import MASK
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8

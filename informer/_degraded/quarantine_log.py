@@ -15,7 +15,7 @@ from attrs import Factory, define, evolve, field
 
 from informer._core import fix_commands
 from informer._core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
-from informer._core.problems import excerpt
+from informer._core.problems import HIDDEN_KEY, excerpt
 from informer._core.quarantined import QuarantinedObject
 from informer._degraded.log_schedule import AT_ONCE, LogSchedule
 
@@ -190,7 +190,8 @@ def _help(entry: QuarantinedObject, room: int) -> str:
     parts = []
     if advice := fix_commands.advice(entry).sentence():
         parts.append(advice)
-    if gap := fix_commands.gap(entry):
+    gap = fix_commands.gap(entry)
+    if gap and not gap.endswith(HIDDEN_KEY):  # the advice covers such a field
         parts.append(f"({gap})")
     text = " ".join(parts)
     return (

@@ -12,6 +12,7 @@ from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, Problem, is_known_bad
 from informer._degraded.identity import with_identity_of
+from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors, secret_fields
 from informer._models.reader import Reader, UnfitError
 from informer.checks._crd_schema import SchemaCheck
@@ -63,11 +64,13 @@ class Validator:
             TypeError: `decode` returned a coroutine.
         """
         problems: list[Problem] = []
+        harmless: list[Problem] = []
         decode = self.decode
         passed = self._projection is None or self._projection.passes(obj.raw)
         for check in self._others if passed else self._checks:
             if found := _run(check, obj):
                 problems += found
+                harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
                 name = "the check of known-bad keys" if isinstance(check, KnownBadKeys) else _name(check)
                 self.refusals[f"{name} refuses them"] += 1
                 if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
@@ -95,7 +98,9 @@ class Validator:
                 if value is None:  # probably a missing `return`; caching None would break every handler
                     self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
-        return value, _bounded(self._without_passwords(problems, obj)) if problems else problems
+        if not problems:
+            return value, problems
+        return value, without_other_fields(_bounded(self._without_passwords(problems, obj)), obj.raw, harmless)
 
     def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
@@ -110,6 +115,12 @@ class Validator:
         if isinstance(reader, Reader) and reader.secret_fields:
             return reader.secret_fields.hide(problems, obj.raw)
         return problems
+
+
+def _quotes_no_other_field(check: Check, problem: Problem) -> bool:
+    if type(check) is FieldCheck:  # its rule sees one value, and its exceptions have no path
+        return bool(problem.path) and not problem.value.startswith(("{", "["))
+    return type(check) is SchemaCheck or is_known_bad([problem])
 
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:

@@ -10,6 +10,7 @@ from attrs import field, frozen
 
 from informer._codec.fields import Steps
 from informer._core.problems import excerpt, path_text
+from informer._core.quoting import quote_json
 from informer.checks._value_types import RANGES
 
 TEXT_FAULTS = frozenset({"duration", "quantity", "timestamp", "base64", "enum"})
@@ -113,10 +114,11 @@ class Clues:
     def understood(self) -> Mapping[str, Any]:
         """Return the kind, fault, value and field path (`trail`) as printable strings, with None for unknown ones."""
         value = json.dumps(self.value) if self.found == "string" else self.value
+        path = [0 if step is None else step for step in self.trail]
         return {
             "kind": excerpt(self.kind or self.controller) or None,
             "fault": self._fault(),
-            "value": None if self.value is None else "with " * self.partial + excerpt(str(value)),
+            "value": None if self.value is None else "with " * self.partial + excerpt(quote_json(str(value), path)[0]),
             "trail": excerpt(path_text(self.trail), 400) or None,
         }
 

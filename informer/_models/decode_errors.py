@@ -19,7 +19,7 @@ import msgspec
 from attrs import evolve
 
 from informer._codec import fields, raw_json
-from informer._core.masking import mask_message
+from informer._core.credential_patterns import mask_message
 from informer._core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt
 
 Decode: TypeAlias = Callable[[bytes], object]

@@ -10,7 +10,6 @@ import re
 from datetime import date
 
 from informer._codec import raw_json
-from informer._core.problems import readable
 
 # The units of Go's time.ParseDuration in nanoseconds. Go accepts both the micro sign (U+00B5) and Greek mu (U+03BC).
 _UNITS = {
@@ -53,11 +52,11 @@ def parse_duration(text: str) -> int:
         assert match is not None  # the pattern matches everything, if only as nothing
         whole, fraction, unit = match.groups()
         if not whole and fraction in {None, "."}:
-            raise DurationError(f"expected a digit at {_quoted(rest[position : position + 16])}")
+            raise DurationError("a number is missing")
         if not unit:
             raise DurationError("missing unit")
         if unit not in _UNITS:
-            raise DurationError(f"unknown unit {_quoted(unit)}; units are {_UNIT_LIST}")
+            raise DurationError(f"unknown unit; units are {_UNIT_LIST}")
         total += _whole(whole) * _UNITS[unit] + _fraction(fraction, _UNITS[unit])
         if total > _LIMIT:
             raise DurationError("it is longer than 290 years")
@@ -121,13 +120,11 @@ def quantity_problem(text: str) -> str | None:
     match = _QUANTITY.match(text)
     assert match is not None  # the pattern matches everything, if only as nothing
     number, suffix = match.groups()
-    if match.end() < len(text):
-        return f"not a quantity: {_quoted(text[match.start(2) : match.start(2) + 16])} is no unit; units are {_SUFFIX_LIST}"
     exponent = _EXPONENT.fullmatch(suffix)
+    if match.end() < len(text) or not (exponent or suffix in _SUFFIXES):
+        return f"not a quantity: unknown unit; units are {_SUFFIX_LIST}"
     if exponent and not _fits(suffix[1:], 64):
         return "not a quantity: the exponent is too large"
-    if not exponent and suffix not in _SUFFIXES:
-        return f"not a quantity: unknown unit {_quoted(suffix)}; units are {_SUFFIX_LIST}"
     # Go treats a missing number as zero, but only on its int64 fast path, which these suffixes do not take.
     if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and int(suffix[1:]) < -9)):
         return "not a quantity: there is no number"
@@ -235,10 +232,3 @@ def json_type(raw: bytes) -> str:
     if raw[:4] == b"null":
         return "null"
     return names.get(raw[:1]) or ("a number" if raw[:1] in b"-0123456789" and raw else "no JSON value")
-
-
-def _quoted(text: str) -> str:
-    """Quote, escape and truncate a part of an untrusted value for use in a message."""
-    text = readable(text)
-    head = "".join(text[:16].partition("://")[:2])  # a part of a URL may end in the middle of its password
-    return f"{head!a}..." if len(text) > len(head) else ascii(head)

@@ -121,7 +121,7 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
     ("spec", "problems"),
     [
         ({"size": ""}, [("spec.size", '""')]),
-        ({"size": ".07893E985.90504"}, [("spec.size", '".07893E985.90504"')]),
+        ({"size": ".07893E985.90504"}, [("spec.size", "*** (16 characters)")]),
         ({"limits": {"cpu": "500m", "example.test/gpu": "two"}}, [('spec.limits["example.test/gpu"]', '"two"')]),
         ({"size": "1.5Gi", "limits": {"cpu": 2, "memory": "1e3"}}, []),
         ({"size": "1GB"}, [("spec.size", '"1GB"')]),
@@ -147,17 +147,16 @@ def test_value_is_shown_exactly_as_it_was_sent(text):
 
 
 def test_values_stay_short_and_printable():
-    """When `checks.duration` rejects a huge or unprintable value, its validation error should quote the value in fewer
+    """When `checks.duration` rejects a huge or unprintable value, its validation error should describe it in fewer
     than 200 printable ASCII characters.
     """
     huge = obj({"d": "x" * (2 << 20)})
     number = obj(b'{"d":%b}' % (b"1" * 5000))
-    odd = obj({"d": "\u202e\x00\n\U0001f600"})
+    odd = obj({"d": "\u202e\x00\U0001f600"})
     values = [problem.value for o in (huge, number, odd) for problem in checks.duration("spec.d")(o)]
     assert [len(value) < 200 and value.isascii() and value.isprintable() for value in values] == [True] * 3
-    assert json.loads(values[2]) == "\u202e\x00\n\U0001f600"
-    assert values[1].startswith("1111")
-    assert "5000" in values[1]
+    assert json.loads(values[2]) == "\u202e\x00\U0001f600"
+    assert values[:2] == ["*** (2097152 characters)", "*** (5000 characters)"]
 
 
 def test_validators_with_the_same_field_and_format_are_equal():

@@ -90,16 +90,14 @@ def test_short_value_is_shown_unchanged(text):
 @pytest.mark.parametrize(
     ("text", "shown"),
     [
-        (r'"\u003cduration, e.g. 10m\u003e \u0026 \u0027"', '"<duration, e.g. 10m> & \'"'),
+        (r'"\u003cno value\u003e"', '"<no value>"'),
         (r'"\u003C"', '"<"'),
-        (r'"\\u003c"', r'"\\u003c"'),
         (r'"\\\u003c"', r'"\\<"'),
-        (r'"\u0022\u005c\u000a\u007f\u001b"', r'"\u0022\u005c\u000a\u007f\u001b"'),
-        (r'"\u005cu003c"', r'"\u005cu003c"'),
+        (r'"\u005c\u007f\u001b"', r'"\\\u007f\u001b"'),
         (r'"\u00e9\u202e\ud83d\ude00"', r'"\u00e9\u202e\ud83d\ude00"'),
-        ('"' + r"\u003c" * 118 + '"', '"' + "<" * 118 + '"'),
+        (json.dumps("ж" * 32), json.dumps("ж" * 32)),
     ],
-    ids=["Go's", "capitals", "no escape", "after a backslash", "needed", "no new escape", "not ASCII", "fits now"],
+    ids=["Go's", "capitals", "after a backslash", "needed", "not ASCII", "long name"],
 )
 def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
     """When an invalid field's JSON has Unicode escapes for harmless ASCII characters, as Go writes for `<`, the
@@ -113,13 +111,10 @@ def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
 
 @given(st.text(alphabet='\\"u003c<&ab\x7fé', max_size=30).map(json.dumps))
 def test_value_in_a_validation_error_parses_to_the_original_string(text: str) -> None:
-    """When a validation error quotes a field's value, and that value is a short JSON string with escape sequences, the
-    quoted text should still parse to the original string.
-    """
+    """When a value is a JSON string with escape sequences, a problem should show that same string, or its length."""
     for written in (text, text.replace("<", "\\u003c").replace("&", "\\u0026")):
         shown = Problem((), written, "bad").value
-        if len(written) <= 120:
-            assert json.loads(shown) == json.loads(text)
+        assert shown in {text, f"*** ({len(json.loads(text))} characters)"}
 
 
 def test_validation_error_truncates_long_text_and_escapes_control_characters():

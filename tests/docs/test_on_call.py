@@ -80,7 +80,7 @@ async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell)
     names = {"RESOURCE": "nodepools", "NAMESPACE": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}
     names["kube-informer"] = "python -m informer"
     command = re.sub("|".join(names), lambda name: names[name[0]], command)
-    for value, code, says in (("1d", 1, "unknown unit 'd'"), ("24h", 0, "1 object of")):
+    for value, code, says in (("1d", 1, "unknown unit; units are"), ("24h", 0, "1 object of")):
         shell.server.patch(NODEPOOLS, "pool-a", {"spec": {"nodeDrainTimeout": value}}, namespace="clusters")
         found, output = await shell.command(command)
         assert (found, says in output) == (code, True)

@@ -99,6 +99,6 @@ async def test_huge_invalid_value_is_truncated(world: World) -> None:
         (problem,) = follower.entry("bad").problems
         assert len(problem.value) < 200
         assert len(problem.reason) < 600
-        assert "100002 characters" in problem.value
+        assert problem.value == "*** (100000 characters)"
         (record,) = world.log.errors()
         assert len(record.getMessage()) < 4096

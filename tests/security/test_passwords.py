@@ -154,7 +154,7 @@ DECODER = msgspec.json.Decoder(holding(QuotesARepr)["model"])
 FORMAT = {"type": "string", "format": "password"}
 NO_REASON = "the reason is not shown: it may quote a secret"
 HIDDEN = "spec.password is ***: the value is refused"
-MASKED = 'spec.url is "postgres://***@db.example.test/shop"'
+MASKED = "spec.url is *** (53 characters)"
 
 CASES = {
     "validator of a dataclass": Case(LOGIN, holding(QuotesItself), "spec is {...}: reserved user in QuotesItself(...)"),
@@ -205,13 +205,13 @@ CASES = {
         LOGIN, schema(password={"type": "string", "maxLength": 3, "allOf": [{"format": "password"}]}), HIDDEN
     ),
     "format: password in a list": Case(LOGIN, schema(password={"type": "array", "items": FORMAT}), HIDDEN),
-    "URL as a key": Case({"urls": {URL: "a"}}, model("attrs", urls=dict[str, int]), "postgres://***@db"),
-    "connection string": Case({"dsn": f"host=db password={PASSWORD}"}, model("attrs", dsn=int), "password=***"),
+    "URL as a key": Case({"urls": {URL: "a"}}, model("attrs", urls=dict[str, int]), 'spec.urls["***"] is "a"'),
+    "connection string": Case({"dsn": f"host=db password={PASSWORD}"}, model("attrs", dsn=int), "spec.dsn is *** (32"),
     "format: password": Case(LOGIN, schema(password={"type": "string", "format": "password", "maxLength": 3}), HIDDEN),
     "URL with a pattern": Case({"url": URL}, model("msgspec", url=Annotated[str, Meta(pattern="^https")]), MASKED),
     "URL in pydantic": Case({"url": URL}, model("pydantic", url=pydantic.HttpUrl), MASKED),
-    "URL for a duration": Case({"url": f"a://:{PASSWORD}@h"}, model("attrs", url=Duration), '"a://***@h"'),
-    "URL in a list": Case({"urls": [URL]}, model("attrs", urls=list[int]), 'spec.urls[0] is "postgres://***@db'),
+    "URL for a duration": Case({"url": f"a://:{PASSWORD}@h"}, model("attrs", url=Duration), "spec.url is *** (22"),
+    "URL in a list": Case({"urls": [URL]}, model("attrs", urls=list[int]), "spec.urls[0] is *** (53"),
 }
 
 
@@ -300,34 +300,21 @@ async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
 
 
 @pytest.mark.parametrize(
-    ("value", "shown"),
+    "value",
     [
-        ("amqp://user:p/a s@s@host/path", "amqp://***@host/path"),
-        ("https://token@host", "https://***@host"),
-        ("user:pass@tcp(host)/shop", "***@tcp(host)/shop"),
-        ("https://host/?user=a&access_token=abc&x=1", "https://host/?user=a&access_token=***"),
-        ("a://u:" + "p" * 500 + "@host", "a://***@host"),
-        ("smtp://me@example.test:pass word@host", "smtp://***@host"),
-        ("oci://user:pass@registry/web@sha256:12", "oci://***@registry/web@sha256:12"),
-        ("host=db password='a b' user=me", "host=db password=***"),
-        ("postgres://admin:Hunter2;key=x@db/shop", "postgres://***"),
-        ("sqlserver://me:a@db;password=P@ssw0rd", "sqlserver://***"),
-        ("sqlserver://db:1433;password=P@ssw0rd", "sqlserver://***"),
-        ("Password=abc", "Password=***"),
-        ("host=db password = abc user=me", "host=db password =***"),
-        ('Server=db;Password="a b";Encrypt=true', "Server=db;Password=***"),
-        ("cache:6379,password=abc", "cache:6379,password=***"),
-        ("Server=tcp:db,1433;Password=P@ssw0rd", "***"),
-        ("jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", "***"),
-        *(
-            (text, text)
-            for text in ("key=value", "me@example.test", "https://host/@me", "registry:5000/web@sha256:12", "1")
-        ),
+        *("amqp://user:p/a s@s@host/path", "https://token@host", "user:pass@tcp(host)/shop", "Password=abc"),
+        *("https://host/?user=a&access_token=abc&x=1", "a://u:" + "p" * 500 + "@host", "cache:6379,password=abc"),
+        *("smtp://me@example.test:pass word@host", "oci://user:pass@registry/web@sha256:12"),
+        *("host=db password='a b' user=me", "postgres://admin:Hunter2;key=x@db/shop"),
+        *("sqlserver://me:a@db;password=P@ssw0rd", "sqlserver://db:1433;password=P@ssw0rd"),
+        *("host=db password = abc user=me", 'Server=db;Password="a b";Encrypt=true'),
+        *("Server=tcp:db,1433;Password=P@ssw0rd", "jdbc:mysql://db:3306/shop?password=P@ssw0rd&a=b", ":a@"),
     ],
 )
-def test_only_the_credentials_of_a_url_are_masked(value, shown):
-    """When a value has credentials, however malformed or long, they should be masked and the text before them should stay."""
-    assert Problem(("url",), json.dumps(value), "invalid").value == json.dumps(shown)
+def test_value_or_key_with_credentials_is_hidden(value):
+    """When a value or a key has credentials, however malformed or long, a problem should show none of it."""
+    problem = Problem(("urls", value), json.dumps(value), "invalid")
+    assert (problem.path, problem.value) == (("urls", "***"), f"*** ({len(value)} characters)")
 
 
 @pytest.mark.parametrize(

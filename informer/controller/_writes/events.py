@@ -17,10 +17,10 @@ from attrs import define, evolve
 
 from informer._client.http.base import Transport
 from informer._core import fix_commands
-from informer._core.masking import MASK
 from informer._core.objects import KubeObject
 from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
 from informer._core.quarantined import QuarantinedObject, summarize
+from informer._core.quoting import MASK
 from informer._core.resource import Resource
 from informer.controller._writes.event_delivery import Delivery, Series
 

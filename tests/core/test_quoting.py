@@ -1,0 +1,95 @@
+"""Which values and keys a problem shows."""
+
+import json
+
+import pytest
+from attrs import evolve
+
+from informer import Problem
+
+AMOUNTS = ["1", "1d", "1d12h30m", "10 minutes", "1 hour and 30 minutes", "500 m", "1,5Gi", "10\u00a0Gi", "-5%", "10 µs"]
+TIMES = [
+    *("9/2/2020 8:04:22 PM", "2030-01-31 12:00:00+01:00", "20300131T120000Z", "Mon, 02 Jan 2006 15:04:05 MST"),
+    *("P1DT12H30M", "*/5 * * * *", "@daily"),
+]
+NAMES = [
+    "",
+    "IfNotPresnt",
+    "PreferNoSchedul",
+    "My_Web",
+    "/var/data",
+    "example.test/v1alpha1",
+    "c6i.12xlarge",
+    "10.0.0.1/33",
+    "größe",
+]
+SLIPS = ["'10m'", '"10m"', "Never\n", " 5s", "${TIMEOUT}", "$(TIMEOUT)s", "$TIMEOUT", "{{ .Values.ttl }}", "<no value>"]
+HIDDEN = [
+    *("Bearer abc123", "Basic YTpi", "https://hooks.example.test/T0/B0/abc", "hooks.example.test/T0/Zq7xK2mP9vR4"),
+    *("user: me\npassword: hunter2\n", '{"password": "x"}', "password: 48291736", "me:hunter2", "-phunter2"),
+    *("Zq7xK2mP9vR4", "3f2a9c1b", "Password1", "xKqPzRtVbNmLwQ", "ghp_" + "a" * 36, "correct horse battery staple"),
+    *("33af7f04-272d-4aa7-9793-e1d2b2be87e3", "aHVudGVyMg==", "${PASSWORD:-hunter2}", "p@$$w0rd", "a" * 33),
+]
+
+
+def shown(value, *path):
+    return Problem(("spec", *(path or ["field"])), json.dumps(value), "invalid").value
+
+
+@pytest.mark.parametrize("value", [*AMOUNTS, *TIMES, *NAMES, *SLIPS, 48291736, -1.2345678901e100, True, None])
+def test_amount_time_or_short_name_is_quoted(value):
+    """When a value is an amount, a time, a short name or an unfilled template, a problem should quote it."""
+    assert shown(value) == json.dumps(value)
+
+
+@pytest.mark.parametrize("value", HIDDEN)
+def test_any_other_string_is_shown_by_its_length(value):
+    """When a string is none of those, a problem and its copies should show only its length."""
+    problem = Problem(("spec", "field"), json.dumps(value), "invalid")
+    assert problem.value == evolve(problem, reason="worse").value == f"*** ({len(value)} characters)"
+    assert Problem(("spec", "field"), value, "invalid").value in {problem.value, "{...}"}  # a check has omitted `dumps`
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *([name] for name in ("password", "adminPassword", "DB_PASS", "pwd", "token", "clientSecret", "api-key")),
+        *(["passwords", 0], ["token", 1], ["passwords", "alice"], ["credentials", "user"]),
+    ],
+    ids=str,
+)
+@pytest.mark.parametrize("value", ["hunter", 48291736])
+def test_plain_value_of_a_secret_field_is_hidden(path, value):
+    """When a field is called `password` or the like, a problem should hide even a plain word or a number."""
+    assert shown(value, *path) == f"*** ({len(str(value))} characters)"
+
+
+@pytest.mark.parametrize(
+    "path",
+    [["tokenTTL"], ["maxTokens"], ["secretName"], ["bypass"], ["key"], ["secret", "name"], ["secrets", 0, "name"]],
+    ids=str,
+)
+def test_field_that_is_only_about_a_secret_is_quoted(path):
+    """When a field's name merely mentions a secret, a problem should quote its plain value."""
+    assert shown("1d", *path) == '"1d"'
+
+
+@pytest.mark.parametrize("value", ["", None, False])
+def test_empty_password_is_quoted(value):
+    """When a password is empty, null or a boolean, a problem should show that, because it is the fault."""
+    assert shown(value, "password") == json.dumps(value)
+
+
+@pytest.mark.parametrize(
+    "key", ["oauth2ProxyImage", "log4j2.properties", "system:masters", "@type", "example.test/gpu", "me@example.test"]
+)
+def test_key_that_is_a_name_keeps_its_path(key):
+    """When the key of a map is a name, however unusual, a problem should show it and allow a fix command."""
+    problem = Problem(("spec", key), '"1"', "invalid")
+    assert (problem.path, problem.no_command) == (("spec", key), "")
+
+
+@pytest.mark.parametrize("key", ["https://hooks.example.test/abc", "hooks.example.test/T0/abc", "me:pw@db", "a?b=c"])
+def test_key_that_is_a_url_is_masked(key):
+    """When the key of a map is a URL or a connection string, a problem should mask it."""
+    assert Problem(("spec", "urls", key), '"1"', "invalid").path_text == 'spec.urls["***"]'

@@ -1,0 +1,203 @@
+"""A reason repeats no hidden string of its object, and keeps the rest of its text."""
+
+import base64
+import json
+import re
+from typing import Annotated, Literal
+from urllib.parse import quote, urlsplit
+
+import msgspec
+import pytest
+
+from informer import ApiListerWatcher, FieldCheck, InformerFactory, KubeObject, Problem, Resource, checks, scan
+from informer._degraded.validator import Validator
+from informer._models.reader import Reader
+from informer.testing import FakeApiServer
+from tests.models.reading import REQUIRED, make
+
+from .secrets import Outlet, logging_into
+
+HOOKS = Resource("example.test", "v1", "hooks", kind="Hook")
+TOKEN = "Zq7xK2mP9vR4"
+URL = f"https://hooks.example.test/T0/{TOKEN}"
+CONFIG = "user: admin\npassword: hunter\nretries: three\n"
+
+
+def problems_of(content, *found, model=None):
+    raw = msgspec.json.encode({"metadata": {"name": "a"}} | content).replace(b"&", rb"\u0026")  # as Go does
+    return Validator(found, model and Reader(model, HOOKS))(KubeObject.parse(raw))[1]
+
+
+def shown(reason, spec, *, field="port", **content):
+    """Return what remains of the reason of a check that rejects one field of the spec."""
+    problem = Problem(("spec", field), json.dumps(spec.get(field, 80)), reason)
+    return problems_of({"spec": spec, **content}, lambda _: [problem])[0].reason
+
+
+def encoded(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+@pytest.mark.parametrize("field", ["it", "port"], ids=["own value", "sibling"])
+@pytest.mark.parametrize(
+    ("value", "reason", "masked"),
+    [
+        (URL, f"cannot reach {URL}", "cannot reach ***"),
+        (URL, f"cannot reach {URL!r}, try later", "cannot reach '***', try later"),
+        (URL, f"the token {TOKEN} has expired", "the token *** has expired"),
+        (URL, f"the token {TOKEN.upper()} has expired", "the token *** has expired"),
+        (URL, f"path=/T0/{TOKEN} is unknown", "*** is unknown"),
+        (URL, f"cannot use {quote(URL, safe='')}", "cannot use ***"),
+        (f"Bearer {TOKEN}", f"invalid header b'Bearer {TOKEN}'", "invalid header b'***'"),
+        ("db://me:hunter/x", "Port could not be cast to 'hunter'", "Port could not be cast to '***'"),
+        ("db://me:48291736@x", "the password 48291736 is weak", "the password *** is weak"),
+        ("me:p@$$ w&rd", "cannot use 'p@$$ w&rd'", "cannot use '***'"),
+        ("me:пароль123", "cannot use пароль123", "cannot use ***"),
+        ("correct horse battery staple", "cannot use correct horse battery staple", "cannot use ***"),
+        (CONFIG, f"cannot parse {CONFIG!r}", "cannot parse '***'"),
+        (CONFIG, "in line 2:\n  password: hunter\n  ^", "in line 2:\\n  ***\\n  ^"),
+        ("a secret text " * 50, "cannot use " + "a secret text " * 50, "cannot use ***... (711 characters)"),
+        (encoded(URL), f"cannot reach {URL}", "cannot reach ***"),
+        (encoded("me:p@$$w0rd!"), "cannot use b'p@$$w0rd!'", "cannot use b'***'"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_repeated_string_or_part_is_masked(field, value, reason, masked):
+    """When a reason repeats a hidden string or a part of it, in any spelling, only that should be masked."""
+    assert shown(reason, {"it": value}, field=field).replace("https://", "") == masked
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"spec": {"login": {"password": "hunter"}}},
+        {"spec": {"passwords": {"admin": "hunter"}}},
+        {"spec": {"urls": {"db://me:hunter/x": 1}}},
+        {"spec": {}, "status": {"url": "db://me:hunter/x"}},
+        {"spec": json.loads('{"a":' * 50 + '{"password":"hunter"}' + "}" * 50)},
+    ],
+    ids=["secret field", "map of passwords", "key", "status", "deeply nested"],
+)
+def test_hidden_string_is_found_anywhere_in_the_object(content):
+    """When a reason quotes a hidden string from any part of the object, it should be masked."""
+    assert shown("cannot use 'hunter'", **content) == "cannot use '***'"
+
+
+def test_sentence_in_an_annotation_is_hidden_too():
+    """When a reason quotes the token of a header in an annotation, it should be masked."""
+    metadata = {"name": "a", "annotations": {"auth": f"Bearer {TOKEN}"}}
+    assert shown(f"the token {TOKEN} has expired", {}, metadata=metadata) == "the token *** has expired"
+
+
+def test_expected_value_and_rule_for_a_map_are_masked_too():
+    """When `expected` or the rule of a `FieldCheck` repeats another field, it should be masked there as well."""
+    own = Problem(("spec", "port"), "80", "invalid", f"the port of {URL}")
+    rule = FieldCheck("spec.hook", lambda raw: f"cannot reach {json.loads(raw)['url']}", "a hook")
+    first, second = problems_of({"spec": {"hook": {"url": URL}}}, lambda _: [own], rule)
+    assert (first.expected, second.reason) == ("the port of ***", "cannot reach ***")
+
+
+@pytest.mark.parametrize(
+    ("reason", "masked"),
+    [
+        (f"cannot reach {URL}", "cannot reach https://hooks.example.test/***"),
+        ("cannot reach postgres://me:hunter@db/shop", "cannot reach postgres://***@db/shop"),
+        ("cannot use 'user:pass word@db'", "cannot use '***@db'"),
+        ("cannot use pwd = x", "cannot use pwd =***"),
+        ("cannot use auth=x", "cannot use auth=***"),
+    ],
+)
+def test_credentials_from_outside_the_object_are_masked(reason, masked):
+    """When a validator has built a URL or a connection string, the credentials in its reason should be masked."""
+    assert shown(reason, {}) == masked
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {
+            "description": "The port of the server, which must be greater than 1024. Use Fast or Safe mode. It can't change."
+        },
+        {"description": "the port must be greater than 1024"},
+        {"note": "the port must be greater than 1024 because of the firewall", "title": "the port"},
+        {"url": "https://example.test:1024/port/greater", "image": "quay.io/fastapi/safety:1"},
+        {"mode": "Fsat", "args": "--mode=Fsat", "file": "data:text/plain;base64,aGk="},
+    ],
+    ids=["description", "same description", "note", "URLs", "copy of a plain value"],
+)
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "the port must be greater than 1024",
+        "Input should be 'Fast' or 'Safe'",
+        "'Fsat' is not a valid Mode",
+        "URL scheme should be 'http' or 'https'",
+        "must begin with https://",
+        "String should match pattern 'https://example.test:1024/'",
+        "KeyError: 'size' (raised at port.py:1024)",
+        "not base64",
+        "it can't be the server's port",
+    ],
+)
+def test_words_that_an_object_happens_to_share_stay(reason, other):
+    """When an object's hidden strings share ordinary words with a reason, the reason should be unchanged."""
+    assert shown(reason, other) == reason
+
+
+@pytest.mark.parametrize("library", ["msgspec", "pydantic"])
+def test_messages_of_a_class_library_stay(library):
+    """When a hidden value resembles a pattern or the allowed values of its field, the reason should still name them."""
+    pattern = "^https://hooks.example.test/T1/"
+    rule = (
+        msgspec.Meta(pattern=pattern) if library == "msgspec" else pytest.importorskip(library).Field(pattern=pattern)
+    )
+    spec = make(library, "Spec", url=(Annotated[str, rule], REQUIRED), mode=(Literal["Fast", "Safe"], REQUIRED))
+    model = make(library, "Hook", spec=(spec, REQUIRED))
+    url, mode = map(str, problems_of({"spec": {"url": URL, "mode": "Fast or Safe"}}, model=model))
+    assert re.fullmatch(rf"spec.url is \*\*\* \(42 characters\): [^*]+ '{re.escape(pattern)}' .*", url)
+    assert mode.startswith("spec.mode is *** (12 characters): ")
+    assert mode.endswith("(expected: one of Fast, Safe)")
+
+
+def test_part_that_a_parser_quotes_is_masked():
+    """When `urlsplit` quotes a password as an invalid port, the reason should keep its file and line, but not that."""
+    (problem,) = problems_of({"spec": {"url": "db://me:hunter/x@db"}}, lambda obj: urlsplit(obj["spec"]["url"]).port)
+    assert re.search(r"Port could not be cast to integer value as '\*\*\*' \(raised at parse.py:\d+\)$", problem.reason)
+
+
+@pytest.mark.parametrize("check", [checks.duration, checks.quantity, checks.timestamp])
+def test_librarys_reason_quotes_nothing(check):
+    """When a built-in check rejects two strings for the same cause, it should give the same reason for both."""
+    one, other = (problems_of({"spec": {"it": text}}, check("spec.it"))[0].reason for text in ("1hunter", "2 swords!"))
+    assert one == other
+
+
+@pytest.mark.parametrize("place", ["status", "annotation"])
+@pytest.mark.parametrize("copy", [lambda one: one.reason, str, lambda one: str(one)[:70]], ids=["reason", "all", "cut"])
+@pytest.mark.parametrize("reason", ["the name must match [a-z]{1,5}, not 'x'", f"cannot reach {URL} with x509v3ext"])
+def test_stored_reason_does_not_change_the_next(place, copy, reason):
+    """When an operator stores a reason in the object, the next reason should be the same, so that its writes end."""
+    check = lambda _: [Problem(("spec", "port"), "80", reason)]
+    content = {"spec": {"url": URL}}
+    (first,) = problems_of(content, check)
+    if place == "status":
+        content["status"] = {"conditions": [{"type": "Ready", "message": copy(first)}]}
+    else:
+        content["metadata"] = {"name": "a", "annotations": {"error": copy(first)}}
+    assert problems_of(content, check) == [first]
+
+
+async def test_log_advises_an_editor_for_a_hidden_key():
+    """When the key of an invalid field is a webhook's URL, the log should mask it, and end with `kubectl edit`."""
+    outlet = Outlet()
+    check = checks.duration("spec.urls[*]")
+    async with FakeApiServer([HOOKS]) as server, server.api_client() as api:
+        server.create(HOOKS, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"urls": {URL: "1"}}})
+        with logging_into(outlet, "informer"):
+            async with InformerFactory(api) as factory:
+                await factory.informer(HOOKS, checks=[check]).wait_for_sync()
+        (entry,) = (await scan(ApiListerWatcher(api, HOOKS), checks=[check])).bad
+    advice = 'To fix it, correct spec.urls["***"] with: kubectl edit hooks.v1.example.test a -n shop'
+    assert any('spec.urls["***"] is "1": not a duration' in text and text.endswith(advice) for text in outlet.texts)
+    assert not any(TOKEN in text for text in outlet.texts)
+    assert (entry.fix_commands(), entry.to_dict()["spec"]["urls"]) == ((), {URL: "1"})
