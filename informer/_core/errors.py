@@ -106,7 +106,8 @@ class ApiError(InformerError):
         status: The HTTP status code, or the code of a `Status` inside a watch stream. It is 0 if there is no such
             code, for example after a timeout.
         reason: The machine-readable reason, such as `Expired` or `Forbidden`. It may be empty.
-        message: The request and the server's message, which is truncated if it is long.
+        message: The request and the server's message, without the objects and the hidden strings that it quotes. A long
+            message loses its middle.
         causes: The `details.causes` of the `Status`.
         retry_after: The number of seconds that the server asked the client to wait, or None.
     """
@@ -121,8 +122,8 @@ class ApiError(InformerError):
     _may_be_about_an_object = True
     _details_name = ""
     _request_path = ""
-    # The paths for which a strict request was rejected. They are not redacted and may have map keys, so never print them.
-    _unknown_fields: Sequence[str] = ()
+    # The fingerprints of the fields for which a strict request was rejected.
+    _unknown_fields: Sequence[int] = ()
 
     def __init__(
         self,

@@ -235,5 +235,5 @@ async def test_object_without_a_kind_is_not_quoted(cli, server, has_gate, paddin
         match("list", NODEPOOLS), gated if has_gate else faults.status_answer(500, "", reason), times=None
     )
     outcome = await cli("scan", str(NODEPOOLS), "-A")
-    assert "Object 'Kind' is missing in (not shown)" in outcome.out + outcome.err
+    assert "Object 'Kind' is missing in {...}" in outcome.out + outcome.err
     assert "hunter2" not in outcome.out + outcome.err

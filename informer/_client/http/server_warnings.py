@@ -8,10 +8,11 @@ from collections.abc import Hashable, Iterator, Mapping
 from functools import lru_cache
 from itertools import count
 
+from informer._client.http.server_messages import NOT_SHOWN, one_line, without_values
+
 _log = logging.getLogger("informer.api")
 
 REMEMBERED = 1000
-_CHARACTERS = 1000
 # Kubernetes uses the code 299. Other codes come from HTTP caches.
 _WARNING = re.compile(r'\b299 \S+ "((?:[^"\\]|\\.)*)"')
 _RESOURCE = re.compile(r"(/api/[^/]+|/apis/[^/]+/[^/]+)(?:/namespaces/[^/]+)?(/[^/]+).*")
@@ -24,9 +25,9 @@ def log_warnings(client: Hashable, method: str, path: str, headers: Mapping[str,
     if "Warning" not in headers:
         return
     for quoted in _WARNING.findall(", ".join(value for name, value in headers.items() if name.lower() == "warning")):
-        text = "".join(filter(str.isprintable, re.sub(r"\\(.)", r"\1", quoted[:_CHARACTERS])))
+        text = one_line(without_values(re.sub(r"\\(.)", r"\1", quoted)))
         if sensitive and not _QUOTES_NO_VALUE.match(text):  # An admission webhook's warning may quote the object.
-            text = "(not shown: the resource is sensitive)"
+            text = NOT_SHOWN
         elif sensitive:  # The path to a field may have the keys of maps.
             text = _PARENT_PATH.sub("….", text)
         if next(_times_seen(client, _RESOURCE.sub(r"\1\2", path), text)) == 0:

@@ -39,9 +39,6 @@ class Reply:
         content = self.content or b""
         if 200 <= self.status < 300:
             return content
-        # If a patched object cannot be decoded, the server quotes all of it, twice, and gives the reason at the end.
-        if b"patch: Invalid value: " not in content:
-            content = content[: transport.ERROR_BYTES]
         raise transport.status_error(what, self.status, content, self.headers, sensitive=sensitive, path=path)
 
 

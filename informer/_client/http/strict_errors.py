@@ -13,13 +13,14 @@ _MAX_NAMED_IN_BUILT_IN_KIND = 100
 """The decoder of built-in kinds, sigs.k8s.io/json, names no more unknown fields than this."""
 
 
-def unknown_fields_in(message: str) -> tuple[str, ...]:
-    """Return the paths that a server's message names as unknown, such as `spec.ports[0].name`.
+def unknown_fields_in(message: str) -> tuple[int, ...]:
+    """Return a fingerprint of each path that a server's message names as unknown, such as `spec.ports[0].name`.
 
     Only the message has them, and they come last, after any object that it quotes.
     """
     _, is_strict_error, complaints = message.rpartition('strict decoding error: unknown field "')
-    return tuple(complaints.removesuffix('"').split('", unknown field "')) if is_strict_error else ()
+    paths = complaints.removesuffix('"').split('", unknown field "') if is_strict_error else []
+    return tuple(map(_fingerprint, paths))
 
 
 def rejects_only_other_fields(error: ApiError, resource: Resource, paths: Iterable[Path]) -> bool:
@@ -29,9 +30,12 @@ def rejects_only_other_fields(error: ApiError, resource: Resource, paths: Iterab
         return False
     if len(unknown) >= _MAX_NAMED_IN_BUILT_IN_KIND and built_in_kind(resource):
         return False
-    return {*map(_field_names, unknown)}.isdisjoint(_field_names(".".join(map(str, path))) for path in paths)
+    return set(unknown).isdisjoint(_fingerprint(".".join(map(str, path))) for path in paths)
 
 
-def _field_names(path: str) -> tuple[str, ...]:
-    """Split a dotted path, and drop its list indexes. All items have one schema, and a JSON Patch may add one at `-`."""
-    return tuple(step for step in re.split(r"[.\[\]]", path) if step.strip("-0123456789"))
+def _fingerprint(path: str) -> int:
+    """Return the hash of a dotted path. An exception must not hold the path itself, because a map's key may be secret.
+
+    List indexes are ignored, because all items have one schema, and a JSON Patch may add one at `-`.
+    """
+    return hash(tuple(step for step in re.split(r"[.\[\]]", path) if step.strip("-0123456789")))

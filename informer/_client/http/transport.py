@@ -13,23 +13,32 @@ import socket
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from email.utils import parsedate_to_datetime
-from functools import partial
 from typing import Any
 
 from informer._client.http import api_client, disconnects, pool
 from informer._client.http.base import MalformedResponseError, Transport
 from informer._client.http.limited import LimitedBody
 from informer._client.http.redirects import RedirectedError
+from informer._client.http.server_messages import (
+    DENIAL,
+    NOT_SHOWN,
+    one_line,
+    without_keys,
+    without_sensitive_values,
+    without_values,
+)
 from informer._client.http.strict_errors import unknown_fields_in
 from informer._codec import raw_json
-from informer._core.errors import AnswerTooLargeError, ApiError, describe_response, hide_credentials
+from informer._core.errors import AnswerTooLargeError, ApiError, describe_response
 from informer._core.portable_timeout import portable
+from informer._core.quoting import unquoted
 from informer._listerwatcher import timeouts
 
 ERROR_BYTES = 256 << 10
-"""The maximum number of bytes that are read from the body of an error response. A `Status` can have 100 long causes."""
-_MESSAGE_CHARACTERS = 1000
+"""The maximum number of bytes that are read from the error response to a list or watch. A `Status` can have 100 long causes."""
+_MAX_CAUSES = 1000
 _REASON_CHARACTERS = 100
+_MESSAGE = re.compile(r'"message":\s*("[^"\\]*+(?:\\.[^"\\]*+)*+)')
 
 _ADVICE_BY_ERRNO = {
     errno.EMFILE: "; each watch needs one, so raise `ulimit -n`",
@@ -68,7 +77,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
     except ApiError:
         raise
     except RedirectedError as error:
-        raise ApiError(f"{what}: {_one_line(str(error))}", status=error.status, reason="Redirected") from None
+        raise ApiError(f"{what}: {one_line(str(error))}", status=error.status, reason="Redirected") from None
     except Exception as error:
         if (refused := api_client.refusal(error)) is None:
             raise
@@ -164,8 +173,7 @@ def status_error(
         text = (
             f"{len(body)} bytes that are no Status"
             if sensitive
-            # This may be a `Status` that was cut off at ERROR_BYTES.
-            else _one_line(_without_stored_object(body.decode("utf-8", "replace"), http_status)) or "an empty answer"
+            else one_line(without_values(_text_of(body))) or "an empty answer"
         )
         reason = _REASONS.get(http_status, "")
         error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
@@ -173,6 +181,13 @@ def status_error(
     error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
     error._unknown_fields = unknown_fields_in(status.message)
     return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
+
+
+def _text_of(body: bytes) -> str:
+    """Return the text of a body that is no `Status`, or the messages of a `Status` that was cut off at ERROR_BYTES."""
+    text = body[:ERROR_BYTES].decode("utf-8", "replace")
+    messages = _MESSAGE.findall(text) if len(body) >= ERROR_BYTES else []
+    return ": ".join(unquoted(f'{message}"') for message in messages) or text
 
 
 def _details_name(status_body: bytes) -> str:
@@ -192,59 +207,36 @@ def from_status(
 ) -> ApiError:
     """Build an ApiError from a `Status`. If the HTTP status was 200, the `Status` supplies the error's status code."""
     code = http_status if http_status != 200 else status.code or 500
-    redact = _redact if sensitive else partial(_without_stored_object, code=code)
+    redact = without_sensitive_values if sensitive else without_values
     causes: tuple[Mapping[str, str], ...]
-    denial = _DENIAL.search(status.message) if sensitive else None
+    denial = DENIAL.search(status.message) if sensitive else None
     if denial:
         # A webhook or a policy writes its own message, reason and causes, and any of them may quote the object.
-        message = _redact(status.message[: denial.end()]) + _NOT_SHOWN
-        causes = tuple({**cause, "message": _NOT_SHOWN} for cause in status.causes)
+        message = redact(status.message[: denial.end()]) + NOT_SHOWN
+        causes = tuple({**cause, "message": NOT_SHOWN} for cause in status.causes[:_MAX_CAUSES])
         reason = status.reason if status.reason in _STANDARD_REASONS else ""
     else:
         message = redact(status.message)
-        causes = tuple(_without_content(cause, redact) for cause in status.causes)
+        causes = tuple(_without_content(cause, redact) for cause in status.causes[:_MAX_CAUSES])
         reason = status.reason
     return ApiError(
-        f"{what}: {_one_line(message) or 'no message'}{_truncated_reason(message)}",
+        f"{what}: {one_line(message) or 'no message'}",
         status=code,
-        reason=_one_line(reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
+        reason=one_line(reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
         causes=causes,
         retry_after=retry_after if retry_after is not None else status.retry_after,
     )
 
 
-def _truncated_reason(message: str) -> str:
-    """Return why a patch was rejected, if the server says so only after an object that is too long to show."""
-    found = _REJECTED_PATCH.search(message) if len(message) > _MESSAGE_CHARACTERS else None
-    return f": {_one_line(found[1])}" if found else ""
-
-
-def _redact(message: str) -> str:
-    """Return a server's message without the parts that can quote a sensitive object."""
-    # Hide whole strings first, because `_QUOTED` could match inside a string and leave its beginning.
-    values = {found["value"] for found in _REJECTED_STRING.finditer(message) if not found["public"]}
-    kept = []
-    position = 0
-    for found in _UP_TO_NEXT_QUOTE.finditer(message):  # The reason can repeat the value, so look at every string.
-        if f'{found[0]}"' in values:
-            kept.append(message[position : found.start()])
-            position = found.end() + 1
-    message = _NOT_SHOWN.join([*kept, message[position:]])
-    return _QUOTED.sub(_NOT_SHOWN, _DUPLICATE_ITEM.sub(_NOT_SHOWN, message))
-
-
-def _without_stored_object(message: str, code: int) -> str:
-    """Remove the whole object that the server quotes if a stored object has no `kind`. Any object may hold a password."""
-    is_about_the_request = code < 500 and code != 429
-    return message if is_about_the_request else _OBJECT_WITHOUT_KIND.sub("(not shown)", message)
-
-
 def _without_content(cause: Mapping[str, str], redact: Callable[[str], str]) -> Mapping[str, str]:
-    """Return a cause without the parts of its message that can quote an object."""
-    if "message" not in cause:
-        return cause
-    prefix = f"{cause.get('field', '')}: "  # as in the message of the whole `Status`, which `_QUOTED` describes
-    return {**cause, "message": redact(prefix + cause["message"]).removeprefix(prefix)}
+    """Return a cause without the parts that can quote an object."""
+    redacted = dict(cause)
+    if "field" in cause:
+        redacted["field"] = without_keys(cause["field"])
+    if "message" in cause:
+        prefix = f"{redacted.get('field', '')}: "  # as in the message of the whole `Status`, which `redact` expects
+        redacted["message"] = redact(prefix + cause["message"]).removeprefix(prefix)
+    return redacted
 
 
 # The API server's usual reason for each status code. These are used if a response has no reason, as with a proxy's
@@ -318,46 +310,10 @@ def _keep_alive(response: Any) -> None:
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-_OBJECT_WITHOUT_KIND = re.compile(r"(?<=' is missing in )'.*", re.DOTALL)
-# The parts of a server's error message that can quote an object: the input that Go's JSON decoders could not parse, a
-# patched object, an applied value, a body without a `kind`, or a duplicate list item.
-_QUOTED = re.compile(
-    r"error found in #\d+ byte of .*|parsing \d+ .*|(?<=patch: )Invalid value: .*|&(?:value\.|\{).*"
-    # That "k" begins `k8s:enc:`, and tells the runbook's reader that the stored value is encrypted and not damaged.
-    r"|(?<=invalid character )(?!'k' looking for beginning of value$).*"
-    rf"|{_OBJECT_WITHOUT_KIND.pattern}|(?<=duplicate entries for key )\[.*",
-    re.DOTALL,
-)
-# A string that the server has rejected. The group `public` matches the fields whose rejected string may be shown.
-_REJECTED_STRING = re.compile(
-    r"(?P<public>(?:^|[:,] \[?)(?:metadata\.\S{1,300}|apiVersion|kind|type"
-    # For the data of a Secret, the server quotes only the key or a placeholder.
-    r'|data\[(?P<key>[^]]{1,300})\](?=: Invalid value: "(?:(?P=key)|<secret contents redacted>)")))?'
-    r': \w+ value: (?P<value>"(?:[^"\\]|\\.)++")'
-)
-# The closing quote begins the next match, so that a stray quote does not invert all later strings.
-_UP_TO_NEXT_QUOTE = re.compile(r'"(?:[^"\\]|\\.)*+')
-# A duplicate list item other than a string, up to the error of the next field.
-_DUPLICATE_ITEM = re.compile(
-    r'(?<=: Duplicate value: )[^"(](?>"(?:[^"\\]|\\.)*+"?|.)*?(?=, [-/\w.<>\[\]]+: |$)', re.DOTALL
-)
-_DENIAL = re.compile(r"denied (?:the )?request: ")  # by an admission webhook or an admission policy
-_NOT_SHOWN = "(not shown: the resource is sensitive)"
-# If a patched object cannot be decoded, the server quotes the whole object and then gives the reason.
-_REJECTED_PATCH = re.compile(r'patch: Invalid value: "(?:[^"\\]|\\.)*+": (.+)', re.DOTALL)
-
-
 def _describe(error: BaseException) -> str:
-    text = _one_line(str(error))
+    text = one_line(str(error))
     reset = getattr(error, "os_error", None)
     if isinstance(reset, OSError) and not reset.strerror:
         # aiohttp writes "[None]" for a connection that ends in the middle of the handshake.
         text = f"{text.removesuffix(' [None]')} [{_describe(reset)}]"
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
-
-
-def _one_line(text: str) -> str:
-    """Make a server's message safe to log: printable, on one line, truncated, and without credentials."""
-    clean = "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARACTERS + 1])
-    clean = hide_credentials(" ".join(clean.split()))
-    return clean if len(text) <= _MESSAGE_CHARACTERS else f"{clean[:_MESSAGE_CHARACTERS]}…"

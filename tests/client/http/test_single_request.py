@@ -74,7 +74,7 @@ async def test_truncated_response_raises_api_error(status: int, text: str) -> No
 
 @pytest.mark.parametrize("sensitive", [False, True])
 async def test_status_that_quotes_a_large_object(sensitive: bool) -> None:
-    """When a rejection quotes a large object, it should give the usual short error, without sensitive data."""
+    """When a rejection quotes a large object, it should give the usual short error, without that object."""
     quoted = json.dumps(json.dumps({"data": {"a": "aHVudGVy" * 10_000}}))
     message = f' "" is invalid: patch: Invalid value: {quoted}: strict decoding error: unknown field "typo"'
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
@@ -83,17 +83,17 @@ async def test_status_that_quotes_a_large_object(sensitive: bool) -> None:
             await request(api, "GET", PATH, timeout=10, sensitive=sensitive)
     assert raised.value.reason == "Invalid"
     assert len(str(raised.value)) < 1500
-    assert ("aHVudGVy" in str(raised.value)) is not sensitive
+    assert "aHVudGVy" not in str(raised.value)
 
 
-@pytest.mark.parametrize(("repeats", "text"), [(1, "spec.key in body must be of type uuid"), (20_000, "no Status")])
-async def test_rejected_string_of_a_sensitive_resource_is_hidden(repeats: int, text: str) -> None:
+@pytest.mark.parametrize("repeats", [1, 20_000])
+async def test_rejected_string_of_a_sensitive_resource_is_hidden(repeats: int) -> None:
     """When a schema rejects a string of a sensitive resource, it should leave that string out of the error."""
     value = json.dumps('"hunter2' * repeats)
     cause = {"field": "spec.key", "message": f"Invalid value: {value}: spec.key in body must be of type uuid: {value}"}
     rejection = faults.status_answer(422, "Invalid", f'"a" is invalid: spec.key: {cause["message"]}', causes=[cause])
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
         server.faults.add(match(), rejection)
-        with pytest.raises(ApiError, match=text) as raised:
+        with pytest.raises(ApiError, match="spec.key in body must be of type uuid") as raised:
             await request(api, "GET", PATH, timeout=10, sensitive=True)
     assert "hunter2" not in f"{raised.value} {raised.value.causes}"

@@ -1,0 +1,222 @@
+"""Removes from the API server's messages what `quoting` does not allow a log or an error to show.
+
+The server quotes what it rejects, which can be a whole stored object. `without_values` goes through these steps:
+
+1. `_changed_fields` reduces a diff to the names of its fields.
+2. `_without_strings` hides each rejected string that may not be quoted, also where the explanation repeats it.
+3. `_without_containers` replaces each object and each rejected list with `{...}`.
+4. A URL is masked if it is the key of a map, or if it has a token.
+
+The explanation stays, with its allowed values, patterns and rules. `without_sensitive_values` hides all strings.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from informer._core.credential_patterns import mask_url_tokens
+from informer._core.errors import hide_credentials
+from informer._core.masking import MIN_CHARACTERS
+from informer._core.quoting import MASK, may_quote, may_quote_key, placeholder, unquoted
+
+NOT_SHOWN = "(not shown: the resource is sensitive)"
+DENIAL = re.compile(r"denied (?:the )?request: ")  # by an admission webhook or an admission policy
+
+_MAX_CHARACTERS = 1000
+_OBJECT = "{...}"
+_STRING = r'"[^"\\]*+(?:\\.[^"\\]*+)*+"'
+
+
+def one_line(text: str) -> str:
+    """Return a message on one printable line, without credentials. A long one loses its middle: the cause comes last."""
+    if not text.isprintable():
+        text = "".join(c if c.isprintable() else " " for c in text)
+    text = hide_credentials(" ".join(text.split()))
+    half = _MAX_CHARACTERS // 2
+    return text if len(text) <= _MAX_CHARACTERS else f"{text[:half]}…{text[-half:]}"
+
+
+def without_values(message: str) -> str:
+    """Return a message without the objects, lists and hidden strings that it quotes."""
+    message = _without_strings(_DIFF.sub(_changed_fields, message), _quoted)
+    if not _is_an_error_in_json(message):
+        message = _without_containers(message)
+    return mask_url_tokens(without_keys(message))
+
+
+def without_sensitive_values(message: str) -> str:
+    """Return a message about a sensitive resource without any part that can quote the object."""
+    # Hide whole strings first, because `_QUOTED` could match inside a string and leave its beginning.
+    message = _without_strings(message, _quoted_if_public)
+    return without_values(_QUOTED.sub(NOT_SHOWN, _DUPLICATE_ITEM.sub(NOT_SHOWN, message)))
+
+
+# ---------------------------------------------------------------------- strings and keys
+
+# A rejected string or number, and the string on which one of Go's parsers has failed.
+_REJECTED = re.compile(
+    rf"(?:: \w+ value:|: Not found:|\bparsing time|\bparse) (?P<value>{_STRING}|-?\d[\d.e+-]*+(?=[:,\]]|$))", re.DOTALL
+)
+# The closing quote begins the next match, so that a stray quote does not invert all later strings.
+_UP_TO_NEXT_QUOTE = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+', re.DOTALL)
+_FIELD_CHARACTERS = 700
+_PATH_STEP = re.compile(r"\[(\d{1,9})\]|([^.\[\]]+)")
+# For a wrong type and for a CEL rule, the server prints the type's name in place of the value.
+_TYPE_NAMES = frozenset({"array", "boolean", "integer", "number", "object", "string"})
+_NAME_FIELD = re.compile(r"(?:^|[:,] \[?)metadata\.(?:name|namespace|generateName)\Z")
+# The fields of a sensitive resource whose rejected string is treated like that of any other resource.
+_PUBLIC_FIELD = re.compile(r"(?:^|[:,] \[?)(?:metadata\.\S+|apiVersion|kind|type)\Z")
+_KEY_IN_PATH = re.compile(r'(?<=[\w\]][.\[])[a-z]{2,12}://[^\s"\]]*[^\s"\]:,]')
+_KEY_OF_ITEM = re.compile(rf"(?<=[\[,])(?P<name>[\w-]*+)=(?P<key>{_STRING})", re.DOTALL)  # as in `.spec.hooks[url="…"]`
+
+
+def without_keys(message: str) -> str:
+    """Mask the keys in field paths that may not be quoted."""
+    return _KEY_IN_PATH.sub(MASK, _KEY_OF_ITEM.sub(_quoted_item, message))
+
+
+def _quoted_item(item: re.Match[str]) -> str:
+    """Return what may be shown of the key that identifies a list item. In a set, it has no name and is the item itself."""
+    text = unquoted(item["key"])
+    is_name = item["name"] and " " not in text and may_quote_key(text)
+    return item[0] if is_name or may_quote(text) else f"{item['name']}={placeholder(text)}"
+
+
+def _without_strings(message: str, quote: Callable[[str, str], str]) -> str:
+    """Replace each rejected value with what `quote` returns for it and for the text before it, which ends with its field."""
+    rejected = [*_REJECTED.finditer(message)]
+    if not rejected:
+        return message
+    parts = [message[: rejected[0].start()]]
+    hidden: dict[str, str] = {}
+    for found, end in zip(rejected, [*(one.start() for one in rejected[1:]), None], strict=True):
+        literal, explanation = found["value"], message[found.end() : end]
+        shown = quote(literal, message[max(0, found.start() - _FIELD_CHARACTERS) : found.start()])
+        if shown != literal:
+            hidden[literal] = shown
+            if len(text := unquoted(literal)) >= MIN_CHARACTERS:
+                explanation = explanation.replace(literal, shown).replace(text, MASK)
+        parts += [message[found.start() : found.start("value")], shown, explanation]
+    return _replace_strings("".join(parts), hidden) if hidden else message
+
+
+def _replace_strings(message: str, replacements: dict[str, str]) -> str:
+    """Replace string literals anywhere in a message, because the error of one field can repeat another's value."""
+    parts = []
+    position = 0
+    for found in _UP_TO_NEXT_QUOTE.finditer(message):
+        if found.start() >= position and (replacement := replacements.get(f'{found[0]}"')):
+            parts += [message[position : found.start()], replacement]
+            position = found.end() + 1
+    return "".join([*parts, message[position:]])
+
+
+def _quoted(literal: str, before: str) -> str:
+    text, field = unquoted(literal), before.rpartition(" ")[2]
+    if field == "patch":  # the patch, or the whole patched object
+        return _OBJECT
+    if text in _TYPE_NAMES or _NAME_FIELD.search(before) or _is_about_a_key(text, before):
+        return literal
+    path = [int(index) if index else name for index, name in _PATH_STEP.findall(field)]
+    return literal if may_quote(text, path) else placeholder(text)
+
+
+def _quoted_if_public(literal: str, before: str) -> str:
+    is_public = _PUBLIC_FIELD.search(before) or _is_about_a_key(unquoted(literal), before) or literal == '""'
+    return literal if is_public or not literal.startswith('"') else NOT_SHOWN
+
+
+def _is_about_a_key(text: str, before: str) -> bool:
+    """Return whether the server quotes only the key of a ConfigMap's or Secret's data, or its own placeholder."""
+    return text == "<secret contents redacted>" or (before.endswith(f"data[{text}]") and may_quote_key(text))
+
+
+# ---------------------------------------------------------------------- objects and lists
+
+_CONTAINER = re.compile(
+    # A CEL rule is no data, even if it has a map.
+    r"(?P<rule>failed (?:rule|expression): .*?(?=, \S+: \w+ value: |\Z))"
+    # With its strings in quotes: a rejected value in JSON or in Go's syntax, and any object in JSON or Python's syntax.
+    r"""|(?:(?<= value: )(?:[&*\w.\[\]]{1,200}?(?:interface \{\})?(?=\{))?|(?=\{\s*(?:"[^"]*+"|'[^']*+')\s*:))(?P<quoted>[{\[])"""
+    # With strings that may lack quotes or be escaped twice, so that any bracket may be a part of one.
+    r"""|(?P<unquoted>(?:&?(?:(?<![\w.])\w+\.\w+)?\{(?=[A-Z]\w*+:|\s*\\+")|&\{|\bmap\[(?!string\])))"""
+    # What the JSON decoders of Go quote of their input.
+    r"|(?P<input>(?<=' is missing in )'|(?<=error found in )#\d+ byte of )",
+    re.DOTALL,
+)
+_STRING_OR_BRACKET = re.compile(rf"{_STRING}|'[^'\\]*+(?:\\.[^'\\]*+)*+'|[{{}}\[\]]", re.DOTALL)
+# Where a proxy or a webhook puts its own error.
+_JSON_ERROR = re.compile(
+    rf'\A[\s\[]*+\{{|(?:{DENIAL.pattern}|on the server \("|failed calling webhook [^{{]{{0,500}})'
+    r'\{(?=.{0,500}?"(?i:errors?|message|msg|detail|reason)\\*":)',
+    re.DOTALL,
+)
+_FIELD_OF_AN_OBJECT = re.compile(r'"(?:apiVersion|metadata|spec)\\*":\s*(?!\{\})')
+
+
+def _is_an_error_in_json(message: str) -> bool:
+    return _JSON_ERROR.search(message) is not None and _FIELD_OF_AN_OBJECT.search(message) is None
+
+
+def _without_containers(message: str) -> str:
+    parts = []
+    position = 0
+    while found := _CONTAINER.search(message, position):
+        parts.append(message[position : found.start()])
+        position = _end_of_container(message, found)
+        is_empty = message[found.start() : position] in {"{}", "[]"}
+        parts.append(message[found.start() : position] if found["rule"] or is_empty else _OBJECT)
+    return "".join([*parts, message[position:]])
+
+
+def _end_of_container(message: str, found: re.Match[str]) -> int:
+    """Return where the text ends that `_CONTAINER` has found the start of. In doubt, that is the end of the message."""
+    if found["rule"]:
+        return found.end()
+    if found["unquoted"]:
+        last = message.rfind("]" if found["unquoted"].endswith("[") else "}", found.end())
+        return last + 1 or len(message)
+    if found["quoted"]:
+        depth = 0
+        for token in _STRING_OR_BRACKET.finditer(message, found.start("quoted")):
+            depth += (token[0] in {"{", "["}) - (token[0] in {"}", "]"})
+            if not depth:
+                return token.end()
+    return len(message)
+
+
+# ---------------------------------------------------------------------- diffs
+
+# From 1.34 on, a unified diff of JSON. Before that, a diff of Go's syntax, whose spaces may be no-break spaces.
+_DIFF = re.compile(r"\n(?:@@ -.*|[ \u00a0]{2}[&*\w.]+\{)(?:\n[-+@ \u00a0].*)*\n?")
+_DIFF_LINE = re.compile(r'^([-+@ \u00a0])([ \u00a0\t]*+)(?:"([\w./-]+)":|([A-Z]\w*):)?', re.MULTILINE)
+
+
+def _changed_fields(diff: re.Match[str]) -> str:
+    """Return the names of a diff's changed fields, each with those of its parents that the diff shows."""
+    parents: dict[int, str] = {}
+    changed: dict[str, None] = {}
+    for sign, indent, quoted_name, name in _DIFF_LINE.findall(diff[0]):
+        parents = {depth: parent for depth, parent in parents.items() if depth < len(indent) and sign != "@"}
+        parents[len(indent)] = quoted_name or name
+        if sign in "+-":
+            changed[".".join(filter(None, parents.values()))] = None
+    return f" (changed: {', '.join(filter(None, changed)) or 'an item of a list'})"
+
+
+# ---------------------------------------------------------------------- sensitive resources
+
+# The input that Go's JSON decoders could not parse, a patched object, an applied value, a body without a `kind`, and
+# the key of a duplicate list item.
+_QUOTED = re.compile(
+    r"error found in #\d+ byte of .*|parsing \d+ .*|(?<=patch: )Invalid value: .*|&(?:value\.|\{).*"
+    # That "k" begins `k8s:enc:`, and tells the runbook's reader that the stored value is encrypted and not damaged.
+    r"|(?<=invalid character )(?!'k' looking for beginning of value$).*"
+    r"|(?<=' is missing in )'.*|(?<=duplicate entries for key )\[.*",
+    re.DOTALL,
+)
+# A duplicate list item other than a string, up to the error of the next field.
+_DUPLICATE_ITEM = re.compile(
+    r'(?<=: Duplicate value: )[^"(](?>"(?:[^"\\]|\\.)*+"?|.)*?(?=, [-/\w.<>\[\]]+: |$)', re.DOTALL
+)

@@ -1,0 +1,138 @@
+"""The error of a rejected write keeps the server's explanation, without the objects and hidden strings in it."""
+
+import json
+import logging
+
+import pytest
+
+from informer._client.http.server_warnings import log_warnings
+from informer._client.http.single_request import Reply
+from informer._core.errors import ApiError
+from tests.security.rejections import DENIED, REJECTIONS, compact
+
+SECRET = "https://hooks.example.test/T0/hunter"
+
+
+def error_of(code, body, *, sensitive=False):
+    with pytest.raises(ApiError) as caught:
+        Reply(code, {}, body).checked("POST", sensitive=sensitive)
+    return caught.value
+
+
+def rejected(message, code=422, *, field="", **options):
+    status = {"kind": "Status", "message": message, "details": {"causes": [{"field": field, "message": message}]}}
+    return error_of(code, json.dumps(status).encode(), **options)
+
+
+@pytest.mark.parametrize(
+    "secret", [SECRET, "hunter \"}]}' \\ ]\n  hunter", "hunter " * 100_000], ids=["URL", "brackets", "large"]
+)
+@pytest.mark.parametrize("name", REJECTIONS)
+def test_rejection_keeps_only_its_explanation(name, secret):
+    """When the server quotes an object or a hidden string, the error should have the rest of the message."""
+    code, message, shown = REJECTIONS[name]
+    error = rejected(message(secret), code)
+    assert error.message == "POST: " + shown.replace("{n}", str(len(secret)))
+    assert "hunter" not in repr(vars(error)) + repr(vars(rejected(message(secret), code, sensitive=True)))
+
+
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        (
+            'spec.password: Invalid value: "hunter": too short',
+            "spec.password: Invalid value: *** (6 characters): too short",
+        ),
+        (
+            "spec.tokens[0]: Invalid value: 48291736: too large",
+            "spec.tokens[0]: Invalid value: *** (8 characters): too large",
+        ),
+        ('a: Invalid value: "me:hunter": unknown: me:hunter', "a: Invalid value: *** (9 characters): unknown: ***"),
+        (f"spec.urls.{SECRET}: Required value", "spec.urls.***: Required value"),
+        (f'unknown field "spec.{SECRET}"', 'unknown field "spec.***"'),
+        (
+            f'conflict with "a": .spec.hooks[url="{SECRET}"].name',
+            'conflict with "a": .spec.hooks[url=*** (36 characters)].name',
+        ),
+        (DENIED + "https://a.test/Zq7xK2mP9vR4 is down", DENIED + "https://a.test/*** is down"),
+    ],
+)
+def test_secret_field_key_or_token_is_masked(message, shown):
+    """When the server names a secret field's value, a URL as a key, or a URL with a token, it should be masked."""
+    error = rejected(message, field=f"spec.urls[{SECRET}]")
+    assert error.message == f"POST: {shown}"
+    assert "hunter" not in repr(vars(error))
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        'spec.mode: Unsupported value: "Fsat": supported values: "Fast", "Safe"',
+        "metadata.name: Invalid value: \"My_Web\": regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?'",
+        'metadata.name: Invalid value: "web-5d8f7c9b6d-of-a-rather-long-name_": not a subdomain',
+        'spec.replicas: Invalid value: -1: must be greater than or equal to 0, spec.a: Invalid value: "": empty',
+        "spec.args: Invalid value: []: must not be empty",
+        "spec.password: Invalid value: \"string\": failed rule: self in {'a': 1} || self in ['a.test/']",
+        'spec: Invalid value: "object": a is {not} allowed: use [b]',
+        "spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals' are forbidden",
+        DENIED + '[repos] allowed repos are ["a.test/", "b.test/"]',
+        DENIED + '[labels] you must provide labels: {"owner"}',
+        DENIED + '{"code":403,"error":{"message":"over quota"}}',
+        'failed calling webhook "a.test": Post "https://a.b.svc:443/validate-v1alpha1-web?timeout=10s": EOF',
+        'an error on the server ("{\\"error\\":\\"no route\\"}") has prevented the request from succeeding',
+        'Apply failed with 1 conflict: conflict with "kubectl": .spec.containers[name="web"].env[name="DB_URL"].value',
+        "json: cannot unmarshal array into Go struct field ObjectMeta.labels of type map[string]string",
+        'pods "web-5d8f7c9b6d-x2x9z" not found',
+    ],
+)
+def test_explanation_stays(message):
+    """When a message has only allowed values, patterns, rules, names or an error in JSON, it should be unchanged."""
+    error = rejected(message)
+    assert (error.message, error.causes[0]["message"]) == (f"POST: {message}", message)
+
+
+def test_proxys_error_in_json_stays():
+    """When a proxy responds with its own JSON, the error should quote it."""
+    body = '{"error":{"code":502,"upstream":"no healthy host"}}'
+    assert error_of(502, body.encode()).message == f"POST: {body}"
+
+
+def test_long_message_loses_its_middle():
+    """When a message is long, the error should keep its beginning and the cause at its end."""
+    message = rejected(f"Job is invalid: {'a: Required value, ' * 50_000}spec.template: field is immutable").message
+    assert message.startswith("POST: Job is invalid: a: Required value")
+    assert message.endswith("spec.template: field is immutable")
+    assert len(message) < 1100
+
+
+def test_warning_follows_the_same_rule(caplog):
+    """When a server's warning quotes a hidden string, the log should show only its length."""
+    warning = compact(f'spec.url: Invalid value: "{SECRET}": deprecated')
+    with caplog.at_level(logging.WARNING):
+        log_warnings(object(), "POST", "/api/v1/pods", {"Warning": f"299 - {warning}"}, sensitive=False)
+    assert caplog.messages[0].endswith("spec.url: Invalid value: *** (36 characters): deprecated")
+
+
+@pytest.mark.parametrize(
+    "unit",
+    [
+        '"',
+        "'",
+        "{",
+        "{ ",
+        '{"',
+        "map[",
+        "a.",
+        " value: ",
+        ' value: "',
+        " value: {",
+        "\n@@ -",
+        "[a=",
+        ".a://",
+        "://",
+        "parse 1",
+    ],
+)
+def test_long_message_is_redacted_in_linear_time(unit):
+    """When a message repeats a part of a pattern for 300 kB, it should not take the hours of a quadratic search."""
+    assert rejected(f"bad: {unit * (300_000 // len(unit))}").message.startswith("POST: bad:")
