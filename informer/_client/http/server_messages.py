@@ -40,6 +40,7 @@ def one_line(text: str) -> str:
 def without_values(message: str) -> str:
     """Return a message without the objects, lists and hidden strings that it quotes."""
     message = _without_strings(_DIFF.sub(_changed_fields, message), _quoted)
+    message = _DECODER_INPUT.sub(_OBJECT, message)
     if not _is_an_error_in_json(message):
         message = _without_containers(message)
     return mask_url_tokens(without_keys(message))
@@ -140,11 +141,11 @@ _CONTAINER = re.compile(
     # With its strings in quotes: a rejected value in JSON or in Go's syntax, and any object in JSON or Python's syntax.
     r"""|(?:(?<= value: )(?:[&*\w.\[\]]{1,200}?(?:interface \{\})?(?=\{))?|(?=\{\s*(?:"[^"]*+"|'[^']*+')\s*:))(?P<quoted>[{\[])"""
     # With strings that may lack quotes or be escaped twice, so that any bracket may be a part of one.
-    r"""|(?P<unquoted>(?:&?(?:(?<![\w.])\w+\.\w+)?\{(?=[A-Z]\w*+:|\s*\\+")|&\{|\bmap\[(?!string\])))"""
-    # What the JSON decoders of Go quote of their input.
-    r"|(?P<input>(?<=' is missing in )'|(?<=error found in )#\d+ byte of )",
+    r"""|(?P<unquoted>(?:&?(?:(?<![\w.])\w+\.\w+)?\{(?=[A-Z]\w*+:|\s*\\+")|&\{|\bmap\[(?!string\])))""",
     re.DOTALL,
 )
+# What the JSON decoders of Go quote of their input. Nothing shows where it ends.
+_DECODER_INPUT = re.compile(r"(?<=' is missing in )'.*|(?<=error found in )#\d+ byte of .*", re.DOTALL)
 _STRING_OR_BRACKET = re.compile(rf"{_STRING}|'[^'\\]*+(?:\\.[^'\\]*+)*+'|[{{}}\[\]]", re.DOTALL)
 # Where a proxy or a webhook puts its own error.
 _JSON_ERROR = re.compile(
@@ -177,12 +178,11 @@ def _end_of_container(message: str, found: re.Match[str]) -> int:
     if found["unquoted"]:
         last = message.rfind("]" if found["unquoted"].endswith("[") else "}", found.end())
         return last + 1 or len(message)
-    if found["quoted"]:
-        depth = 0
-        for token in _STRING_OR_BRACKET.finditer(message, found.start("quoted")):
-            depth += (token[0] in {"{", "["}) - (token[0] in {"}", "]"})
-            if not depth:
-                return token.end()
+    depth = 0
+    for token in _STRING_OR_BRACKET.finditer(message, found.start("quoted")):
+        depth += (token[0] in {"{", "["}) - (token[0] in {"}", "]"})
+        if not depth:
+            return token.end()
     return len(message)
 
 
