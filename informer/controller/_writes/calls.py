@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeAlias, TypeVar
 
 from informer._core.errors import ApiError
@@ -34,7 +34,7 @@ class Calls:
         self._observed = observed
         self._history = history
         self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._conflicts: Counter[ObjectId] = Counter()
+        self._conflict_times: defaultdict[ObjectId, list[float]] = defaultdict(list)
 
     async def run(
         self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], *, undo: _Undo | None = None
@@ -66,7 +66,7 @@ class Calls:
 
     def count_conflict(self, resource: Resource, key: str) -> None:
         """Note that the server has rejected a write with 409 Conflict, which can explain a later timeout."""
-        self._conflicts[object_id(resource, key)] += 1
+        self._conflict_times[object_id(resource, key)].append(asyncio.get_running_loop().time())
 
     def close(self) -> None:
         """Reject further calls, because a task that outlives a failed reconcile would write beside its retry."""
@@ -93,7 +93,7 @@ class Calls:
         """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
         deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
         # The conflicts of the calls that this one waits for use up its time too.
-        earlier_conflicts = self._conflicts[object_id(resource, key)]
+        earlier_conflicts = len(self._conflict_times.get(object_id(resource, key), ()))
         async with self._locks[object_id(resource, key)]:
             try:
                 return await self._run_until(deadline, resource, key, call, earlier_conflicts)
@@ -115,7 +115,8 @@ class Calls:
                 async with asyncio.timeout_at(deadline):
                     return await call()
             except TimeoutError as error:
-                raise _timed_out(key, self._conflicts[object_id(resource, key)] - earlier_conflicts) from error
+                conflict_times = self._conflict_times[object_id(resource, key)][earlier_conflicts:]
+                raise _timed_out(key, deadline, conflict_times) from error
             except ApiError as error:
                 wait_seconds = requested_wait(error)
                 if not wait_seconds or asyncio.get_running_loop().time() + wait_seconds >= deadline:
@@ -126,11 +127,13 @@ class Calls:
             await asyncio.sleep(wait_seconds)
 
 
-def _timed_out(key: str, conflicts: int) -> ApiError:
+def _timed_out(key: str, deadline: float, conflict_times: Sequence[float]) -> ApiError:
     """Return the error of a call that has run out of time. It is never a 409, because the last request may be stored."""
     within = f"within {timeouts.ONE_OBJECT:g} s"
-    if conflicts:
-        problem = f"not finished {within}, after {conflicts} conflict(s) with other changes of the object"
+    if conflict_times:
+        problem = f"not finished {within}, after {len(conflict_times)} conflict(s) with other changes of the object"
+        if (silent_seconds := deadline - conflict_times[-1]) > timeouts.ONE_OBJECT / 2:
+            problem += f", and then no answer for {silent_seconds:.0f} s"
     else:
         problem = f"no answer {within}"
     return ApiError(f"the write to {key}: {problem}", reason="Timeout")

@@ -100,6 +100,20 @@ async def test_timeout_behind_a_starved_write_names_its_conflicts(server):
     assert ["after 4 conflict(s)" in str(error) for error in errors] == [True, True]
 
 
+async def test_timeout_after_an_early_conflict_names_the_silence(server):
+    """When a write meets one conflict and its retry gets no response, the timeout should report both."""
+    async with stepping(server) as step:
+
+        async def overtaken(_exchange, proceed):
+            touch(server, WEBSITES, "a")
+            delay_writes(server, 60, busy=False)
+            await proceed()
+
+        server.faults.add(match("patch", WEBSITES), overtaken)
+        with pytest.raises(ApiError, match=r"after 1 conflict\(s\) .*, and then no answer for 30 s$"):
+            await step(STARVED["edit"])
+
+
 async def test_timeout_omits_the_conflicts_of_a_finished_write(server):
     """When a write gets no response, it should say so, even if an earlier write to that object has met a conflict."""
 
