@@ -65,7 +65,9 @@ class Deadline:
 
     def __attrs_post_init__(self) -> None:
         if self._anchor is None and self._left is not None:
-            raise TypeError("Deadline() does not take a timeout or a time; use Deadline.since(started_at, seconds)")
+            raise TypeError(
+                "Deadline() does not take a timeout or a time; use Deadline.since(started_at, seconds) or Deadline.at(moment)"
+            )
 
     @classmethod
     def since(

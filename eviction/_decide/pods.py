@@ -160,11 +160,14 @@ def pods_to_evict(
 
     A terminating pod is selected without such an argument, because it only has to be waited for.
 
-    A pod must be able to show its volumes, unless `delete_emptydir_data` is set. A model has to declare
-    `spec.volumes[].emptyDir`. A plain dict has to have `spec.dnsPolicy`, as every pod from the API server does, or
-    `spec.volumes` that is None or has a source in each volume. A `TypedDict` is a plain dict at run time, so declaring
-    `emptyDir` is not enough: declare `spec.volumes` as `NotRequired[list[dict[str, Any]]]`, and also `spec.dnsPolicy`.
-    A model must always declare `metadata.ownerReferences` and `metadata.annotations`.
+    A pod must be able to show its volumes, unless `delete_emptydir_data` is set:
+
+    - A model must declare `spec.volumes[].emptyDir`. It must always declare `metadata.ownerReferences` and
+      `metadata.annotations`.
+    - In a dict, each volume must have its source. If the key `volumes` is absent, the dict must have `spec.dnsPolicy`,
+      as every pod from the API server does.
+    - A `TypedDict` is a dict at run time, so the fields that it omits cannot be detected. Declare both metadata fields,
+      `spec.dnsPolicy`, and `spec.volumes` as `NotRequired[list[dict[str, Any]]]`.
 
     In a model, `msgspec.UNSET` means that a field is absent. However, `empty_dir=UNSET` counts as an emptyDir volume
     unless the class is a Struct that renames the attribute to `emptyDir`. In an attrs class or a dataclass, use None as
@@ -223,8 +226,8 @@ def _objections(pod: PodLike, *, force: bool, delete_emptydir_data: bool) -> Ite
     if may_hide_emptydir(pod):
         yield (
             "that cannot show spec.volumes[].emptyDir (pass whole pods, or for a quarantined pod its to_dict();"
-            " a TypedDict must declare spec.volumes as NotRequired[list[dict[str, Any]]], and also spec.dnsPolicy;"
-            " delete_emptydir_data=True evicts them regardless)"
+            " a TypedDict must declare spec.volumes as NotRequired[list[dict[str, Any]]], and also spec.dnsPolicy,"
+            " metadata.ownerReferences and metadata.annotations; delete_emptydir_data=True evicts them regardless)"
         )
 
 
