@@ -16,6 +16,7 @@ import json
 import re
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
+from urllib.parse import quote
 
 from informer._core.quoting import MASK, may_quote, random_words
 
@@ -32,7 +33,9 @@ _QUOTATION = re.compile(r"""(?:(?<!\w)|(?<=\bb))(['"])(?P<text>.+?)\1(?!\w)""")
 _WORD = re.compile(r"""[^\s'"`(<\[*.,:;)>\]](?:(?:(?!\*\*\*)\S)*[^\s'"`.,:;)>\]*])?""")
 _ORDINARY_WORD = re.compile(r"[A-Za-z]{1,7}|[A-Za-z]+'[a-z]{1,2}")
 _CODE = re.compile(r"(?=.*\d).{8,}")  # may be quoted as a value, but is too specific to be a coincidence
-_SCHEME = re.compile(r"^[a-z][a-z0-9+.-]{0,30}://", re.MULTILINE)
+_LOGIN_PREFIX = r"""(?://[^/\s]{0,100}:|(?:pass|pwd|token|secret)\w{0,10}["']? ?[=:] ?["']?)"""
+# A line of which a parser has cut off one end or both, as PyYAML does.
+_SNIPPET = re.compile(r"\\n *(?P<start>\.\.\. )?(?P<text>(?:(?!\\n).)+?)(?(start)(?: \.\.\.)?| \.\.\.) *(?=\\n|$)")
 _ESCAPE = re.compile(r"\\u[0-9a-f]{4}|(?:\\x|%)[0-9a-fA-F]{2}|\\[nrt]")
 _TRUNCATED = re.compile(r".*?(?=\.\.\.|\*\*\*)")
 _ADJACENT_MASKS = re.compile(r"\*\*\*(?:(?: |\\[nrt])*\*\*\*)+")
@@ -51,9 +54,7 @@ class HiddenStrings:
         spellings = {spelling for text in texts if text not in shown for spelling in _spellings(text)}
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
         self._wholes = sorted(filter(_is_distinctive, spellings | lines), key=lambda whole: (-len(whole), whole))
-        # A scheme is no secret, and a reason often names the one that it requires.
-        self._all = _SCHEME.sub("", "\n".join(spellings))
-        self._without_spaces = _SCHEME.sub("", "\n".join(one for one in spellings if " " not in one))
+        self._all = "\n".join(spellings)
 
     def mask(self, reason: str) -> str:
         """Return a reason in which `MASK` replaces the hidden strings and their parts."""
@@ -75,18 +76,19 @@ class HiddenStrings:
     def _has(self, piece: str) -> bool:
         if piece in self._shown:
             return False
-        folded = _SCHEME.sub("", piece.lower())
-        if len(folded) < MIN_CHARACTERS or folded not in self._all:
+        folded = piece.lower()
+        # A scheme is no secret, and a reason often names the one that it requires.
+        if len(folded) < MIN_CHARACTERS or folded.endswith("://") or folded not in self._all:
             return False
         if folded.isalpha() and may_quote(piece):
-            # "Input should be 'Fast' or 'Safe'" quotes neither a description nor the image `fastapi`.
-            return re.search(rf"(?<![a-z]){folded}(?![a-z])", self._without_spaces) is not None
+            # `KeyError: 'port'` does not quote `--port=80`. An ordinary word counts only where a password would be.
+            return re.search(rf"{_LOGIN_PREFIX}{folded}(?![a-z])|:{folded}@", self._all) is not None
         return True
 
 
 def pieces(reason: str) -> Iterator[tuple[str, tuple[int, int]]]:
     """Yield each piece of a reason that could reveal a secret, with the span to mask if it does."""
-    for quotation in _QUOTATION.finditer(reason):
+    for quotation in (*_QUOTATION.finditer(reason), *_SNIPPET.finditer(reason)):
         yield quotation["text"], quotation.span("text")
     for word in _WORD.finditer(reason):
         if _ORDINARY_WORD.fullmatch(word[0]):
@@ -97,11 +99,11 @@ def pieces(reason: str) -> Iterator[tuple[str, tuple[int, int]]]:
 
 
 def _spellings(text: str) -> set[str]:
-    """Return how a reason may spell a string, in lower case: as it is, as a repr, as JSON, or decoded from base64."""
+    """Return how a reason may spell a string, in lower case: as it is, as a repr, as JSON, in a URL, or decoded from base64."""
     texts = [text]
     with suppress(ValueError):
         texts.append(base64.b64decode(text, validate=True).decode())
-    forms = set()
+    forms = {quote(text, safe="", errors="replace")}
     for one in texts:
         forms |= {one, repr(one)[1:-1], json.dumps(one)[1:-1], repr(one.encode(errors="replace"))[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.

@@ -21,9 +21,9 @@ _NUMBER = re.compile(r"-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?")
 _DAY_OR_MONTH = r"(?i:mon|tue|wed|thu|fri|sat|sun|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6},?\s+"
 _PLAIN = re.compile(
     rf"""
-        (?:{_DAY_OR_MONTH}){{0,2}} [-+.~<>]? [\d*]          # an amount or a time: `10 minutes`, `*/5 * * * *`,
-            (?: [\w\s.,%*/+-] | :(?=\d\d(?!\d)) )*          #   `2030-01-31 12:00`, `Jan 2, 2030`
-      | (?!-) @? [\w.*/-]{{0,32}}                           # a name, but no flag: `IfNotPresnt`, `/var/data`, `@daily`
+        (?:{_DAY_OR_MONTH}){{0,2}} [-+.~<>:]? [\d*]         # an amount or a time: `10 minutes`, `*/5 * * * *`,
+            (?: [\w\s.,%*/?+-] | :(?=\d\d(?!\d)) )*         #   `2030-01-31 12:00`, `Jan 2, 2030`
+      | (?!-) @? [\w.*/+-]{{0,32}}                          # a name, but no flag: `IfNotPresnt`, `/var/data`, `@daily`
       | (?:\$[{{(] | {{{{ | <) [\w .-]++ [}})>]{{1,2}} \w*  # an unfilled template: `${{TIMEOUT}}s`, `<no value>`
       | \$[A-Z_]+
       | [^:]{{1,3}}                                         # too short to be a secret
@@ -36,7 +36,7 @@ _READABLE_WORD = re.compile(
         [a-z]? (?: [A-Z]*+ [^\W\d_A-Z]{2,}+                     # words, as in `ReadWriteOnce` or `clusterIPs`,
                  | (?=[AEIOU]|.[aeiouy]) [A-Z] [a-z] (?![a-z])  #   where two letters need a vowel, as in `IfNotPresent`
                )* [A-Z]*+ s?
-      | (?:\d++ [ywdhms])* \d++ [A-Za-z]? [a-z]*                # a number with its units, as in `1d12h30m`
+      | (?:\d++ [ywdhms])* \d++ (?:[KMGTPE]i?)? [A-Za-z]? [a-z]*  # a number with its units: `1d12h30m`, `10240MiB`
       | \d+ T \d+ Z? | P (?:\d+ [YMWD])* (?:T (?:\d+ [HMS])+)?  # ISO 8601
       | v \d+ (?:alpha|beta) \d+
     """,

@@ -45,8 +45,8 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
 
 
 def _may_quote(reason: str, heads: set[str]) -> bool:
-    # A mask may have replaced the beginning of a secret such as `pa:ss@word`, and left its end.
-    return MASK in reason or not heads.isdisjoint(_substrings(reason))
+    # A pattern may have masked one end of a secret such as `pa:ss@word` or `mykey=x`, and left the other.
+    return f"{MASK}@" in reason or f"={MASK}" in reason or not heads.isdisjoint(_substrings(reason))
 
 
 def _strings(value: Any) -> Iterator[str]:

@@ -20,13 +20,13 @@ from attrs import evolve
 from informer._codec import fields
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
 from informer._core.problems import Path, Problem
-from informer._core.quoting import may_quote, may_quote_key, unquoted
+from informer._core.quoting import MASK, may_quote, may_quote_key, unquoted
 
 # These copy the rest of the object, and would make each of its values a part of a hidden string.
 _COPIES = frozenset({"managedFields", "kubectl.kubernetes.io/last-applied-configuration"})
 _MAX_DEPTH = 32  # each level reads its JSON again
-# Letters and digits, which JSON and a repr spell alike. The first alternative skips an escape.
-_WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|([A-Za-z0-9]+)")
+# Letters and digits, which JSON and a repr spell alike. The other alternatives skip an escape.
+_WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|%[0-9A-F]{2}|([A-Za-z0-9]+)")
 _REST_OF_KEY = re.compile(rb'[^"]*"\s*:')
 
 
@@ -40,7 +40,9 @@ def without_other_fields(problems: Sequence[Problem], raw: bytes, harmless: Coll
     found = [*_scalars_with(traces, raw, ())] if traces else []
     if not found:
         return problems
-    strings = _Strings(found, [unquoted(problem.value) for problem in problems])
+    # A gap in place of an allowed value would reveal that a password equals it.
+    expected = " ".join(problem.expected for problem in suspects if problem.expected_is_constant)
+    strings = _Strings(found, [*(unquoted(problem.value) for problem in suspects), *expected.replace(",", "").split()])
     return [problem if problem in harmless else strings.without_them(problem) for problem in problems]
 
 
@@ -103,7 +105,7 @@ def _begins_only_keys(trace: bytes, folded: bytes) -> bool:
 
 
 class _Strings:
-    """The keys and scalars that were found in an object, and the values that its problems show."""
+    """The keys and scalars that were found in an object, and the words that its problems show anyway."""
 
     def __init__(self, found: Iterable[tuple[Path, str]], shown: Iterable[str]) -> None:
         self._shown = set(shown)
@@ -131,6 +133,6 @@ class _Strings:
         if self._hidden:
             reason = self._hidden.mask(reason)
         # If an operator stores the reason, and that copy changed the next reason, then it would write for ever.
-        opening = [word for word in reason.split() if word.isalpha()][:3]
-        others = [note for note in self._notes if not all(word in note for word in opening)]
+        opening = _WORD.findall(reason)[:3]
+        others = [note for note in self._notes if MASK not in note and not all(word in note for word in opening)]
         return HiddenStrings(others, self._shown).mask(reason) if others else reason

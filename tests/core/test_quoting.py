@@ -10,7 +10,7 @@ from informer import Problem
 AMOUNTS = ["1", "1d", "1d12h30m", "10 minutes", "1 hour and 30 minutes", "500 m", "1,5Gi", "10\u00a0Gi", "-5%", "10 µs"]
 TIMES = [
     *("9/2/2020 8:04:22 PM", "2030-01-31 12:00:00+01:00", "20300131T120000Z", "Mon, 02 Jan 2006 15:04:05 MST"),
-    *("P1DT12H30M", "*/5 * * * *", "@daily"),
+    *("P1DT12H30M", "*/5 * * * *", "0 0 ? * *", "@daily"),
 ]
 NAMES = [
     "",
@@ -23,6 +23,7 @@ NAMES = [
     "10.0.0.1/33",
     "größe",
 ]
+OTHERS = ["10240MiB", "100GBytes", ":8080", "app-1.2.3+build5"]
 SLIPS = ["'10m'", '"10m"', "Never\n", " 5s", "${TIMEOUT}", "$(TIMEOUT)s", "$TIMEOUT", "{{ .Values.ttl }}", "<no value>"]
 HIDDEN = [
     *("Bearer abc123", "Basic YTpi", "https://hooks.example.test/T0/B0/abc", "hooks.example.test/T0/Zq7xK2mP9vR4"),
@@ -36,7 +37,7 @@ def shown(value, *path):
     return Problem(("spec", *(path or ["field"])), json.dumps(value), "invalid").value
 
 
-@pytest.mark.parametrize("value", [*AMOUNTS, *TIMES, *NAMES, *SLIPS, 48291736, -1.2345678901e100, True, None])
+@pytest.mark.parametrize("value", [*AMOUNTS, *TIMES, *NAMES, *OTHERS, *SLIPS, 48291736, -1.2345678901e100, True, None])
 def test_amount_time_or_short_name_is_quoted(value):
     """When a value is an amount, a time, a short name or an unfilled template, a problem should quote it."""
     assert shown(value) == json.dumps(value)

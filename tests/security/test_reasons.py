@@ -6,6 +6,7 @@ import re
 from typing import Annotated, Literal
 from urllib.parse import quote, urlsplit
 
+import attrs
 import msgspec
 import pytest
 
@@ -57,6 +58,17 @@ def encoded(text):
         (CONFIG, f"cannot parse {CONFIG!r}", "cannot parse '***'"),
         (CONFIG, "in line 2:\n  password: hunter\n  ^", "in line 2:\\n  ***\\n  ^"),
         ("a secret text " * 50, "cannot use " + "a secret text " * 50, "cannot use ***... (711 characters)"),
+        (
+            "a: 1\npassword: sesame # rotate it",
+            "in line 2:\n  password: sesame # rot ... \n ^",
+            "in line 2:\\n  *** ... \\n ^",
+        ),
+        (
+            "a: 1\ndb.hikari.password: sesame",
+            "in line 2:\n  ... kari.password: sesame\n ^",
+            "in line 2:\\n  ... ***\\n ^",
+        ),
+        ("p@ss word!", "cannot use p%40ss%20word%21", "cannot use ***"),
         (encoded(URL), f"cannot reach {URL}", "cannot reach ***"),
         (encoded("me:p@$$w0rd!"), "cannot use b'p@$$w0rd!'", "cannot use b'***'"),
     ],
@@ -87,6 +99,7 @@ def test_sentence_in_an_annotation_is_hidden_too():
     """When a reason quotes the token of a header in an annotation, it should be masked."""
     metadata = {"name": "a", "annotations": {"auth": f"Bearer {TOKEN}"}}
     assert shown(f"the token {TOKEN} has expired", {}, metadata=metadata) == "the token *** has expired"
+    assert shown(f"KeyError: 'Bearer {TOKEN}'", {}, metadata=metadata) == "KeyError: '***'"
 
 
 def test_expected_value_and_rule_for_a_map_are_masked_too():
@@ -120,7 +133,7 @@ def test_credentials_from_outside_the_object_are_masked(reason, masked):
         },
         {"description": "the port must be greater than 1024"},
         {"note": "the port must be greater than 1024 because of the firewall", "title": "the port"},
-        {"url": "https://example.test:1024/port/greater", "image": "quay.io/fastapi/safety:1"},
+        {"url": "https://example.test:1024/port/greater", "image": "quay.io/fast/size:safe", "args": ["--size=80"]},
         {"mode": "Fsat", "args": "--mode=Fsat", "file": "data:text/plain;base64,aGk="},
     ],
     ids=["description", "same description", "note", "URLs", "copy of a plain value"],
@@ -157,6 +170,26 @@ def test_messages_of_a_class_library_stay(library):
     assert re.fullmatch(rf"spec.url is \*\*\* \(42 characters\): [^*]+ '{re.escape(pattern)}' .*", url)
     assert mode.startswith("spec.mode is *** (12 characters): ")
     assert mode.endswith("(expected: one of Fast, Safe)")
+
+
+def test_allowed_value_stays_although_a_password_equals_it():
+    """When a password equals an allowed value that a reason lists, no gap in the reason should reveal that."""
+    reason = "Input should be 'postgres' or 'mysql'"
+    problem = Problem(("spec", "engine"), '"pg"', reason, "one of postgres, mysql", expected_is_constant=True)
+    assert problems_of({"spec": {"engine": "pg", "password": "postgres"}}, lambda _: [problem]) == [problem]
+
+
+def test_declared_secret_does_not_erase_the_reason_of_a_hidden_value():
+    """When a model has a secret field, the reason of another field's hidden value should still name the rule."""
+
+    @attrs.frozen
+    class Spec:
+        host: str = attrs.field(validator=attrs.validators.matches_re("[a-z]+"))
+        login: str = attrs.field(repr=False)
+
+    model = make("attrs", "Hook", spec=(Spec, REQUIRED))
+    (problem,) = problems_of({"spec": {"host": "db:5432", "login": TOKEN}}, model=model)
+    assert problem.reason == "'host' must match regex '[a-z]+' ('***' doesn't)"
 
 
 def test_part_that_a_parser_quotes_is_masked():

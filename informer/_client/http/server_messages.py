@@ -15,6 +15,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
+from informer._codec.raw_json import Status
 from informer._core.credential_patterns import mask_url_tokens
 from informer._core.errors import hide_credentials
 from informer._core.masking import MIN_CHARACTERS
@@ -24,17 +27,24 @@ NOT_SHOWN = "(not shown: the resource is sensitive)"
 DENIAL = re.compile(r"denied (?:the )?request: ")  # by an admission webhook or an admission policy
 
 _MAX_CHARACTERS = 1000
+_MAX_CAUSES = 1000  # the others are dropped
 _OBJECT = "{...}"
 _STRING = r'"[^"\\]*+(?:\\.[^"\\]*+)*+"'
 
 
-def one_line(text: str) -> str:
-    """Return a message on one printable line, without credentials. A long one loses its middle: the cause comes last."""
+def one_line(text: str, *, keep_end: bool = False) -> str:
+    """Return a text on one printable line, without credentials.
+
+    A long text loses its end, where a proxy's page may echo the request. With `keep_end`, it loses its middle instead,
+    because the API server gives the cause last.
+    """
     if not text.isprintable():
         text = "".join(c if c.isprintable() else " " for c in text)
     text = hide_credentials(" ".join(text.split()))
+    if len(text) <= _MAX_CHARACTERS:
+        return text
     half = _MAX_CHARACTERS // 2
-    return text if len(text) <= _MAX_CHARACTERS else f"{text[:half]}…{text[-half:]}"
+    return f"{text[:half]}…{text[-half:]}" if keep_end else f"{text[:_MAX_CHARACTERS]}…"
 
 
 def without_values(message: str) -> str:
@@ -43,7 +53,7 @@ def without_values(message: str) -> str:
     message = _DECODER_INPUT.sub(_OBJECT, message)
     if not _is_an_error_in_json(message):
         message = _without_containers(message)
-    return mask_url_tokens(without_keys(message))
+    return mask_url_tokens(_without_keys(message))
 
 
 def without_sensitive_values(message: str) -> str:
@@ -57,7 +67,8 @@ def without_sensitive_values(message: str) -> str:
 
 # A rejected string or number, and the string on which one of Go's parsers has failed.
 _REJECTED = re.compile(
-    rf"(?:: \w+ value:|: Not found:|\bparsing time|\bparse) (?P<value>{_STRING}|-?\d[\d.e+-]*+(?=[:,\]]|$))", re.DOTALL
+    rf"(?:: \w+ value:|: Not found:|\bparsing time|\bparse|\binvalid port) (?P<value>{_STRING}|-?\d[\d.e+-]*+(?=[:,\]]|$))",
+    re.DOTALL,
 )
 # The closing quote begins the next match, so that a stray quote does not invert all later strings.
 _UP_TO_NEXT_QUOTE = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+', re.DOTALL)
@@ -68,12 +79,30 @@ _TYPE_NAMES = frozenset({"array", "boolean", "integer", "number", "object", "str
 _NAME_FIELD = re.compile(r"(?:^|[:,] \[?)metadata\.(?:name|namespace|generateName)\Z")
 # The fields of a sensitive resource whose rejected string is treated like that of any other resource.
 _PUBLIC_FIELD = re.compile(r"(?:^|[:,] \[?)(?:metadata\.\S+|apiVersion|kind|type)\Z")
-_KEY_IN_PATH = re.compile(r'(?<=[\w\]][.\[])[a-z]{2,12}://[^\s"\]]*[^\s"\]:,]')
+# It does not match the field of an apply's conflict or of a storage error, which begin with `.` and `/`.
+_PATH_AND_KEY = re.compile(r"\w[\w.\[\]-]*[.\[](?P<key>.{4,}?)\]?", re.DOTALL)
+_KEY_IN_PATH = re.compile(r'(?<=[\w\]][.\[])[a-z][a-z0-9+:]{1,30}://[^\s"\]]*[^\s"\]:,]')
 _KEY_OF_ITEM = re.compile(rf"(?<=[\[,])(?P<name>[\w-]*+)=(?P<key>{_STRING})", re.DOTALL)  # as in `.spec.hooks[url="…"]`
 
 
-def without_keys(message: str) -> str:
-    """Mask the keys in field paths that may not be quoted."""
+def without_hidden_keys(status: Status) -> Status:
+    """Mask the keys that may not be quoted, which only the `field` of a cause delimits, in all texts of a `Status`."""
+    causes = status.causes[:_MAX_CAUSES]
+    fields = {cause.get("field", "") for cause in causes}
+    found = (_PATH_AND_KEY.fullmatch(field) for field in fields if not may_quote_key(field))
+    keys = sorted((one["key"] for one in found if one), key=len, reverse=True)
+
+    def masked(text: str) -> str:
+        for key in keys:
+            text = text.replace(key, MASK)
+        return text
+
+    causes = tuple({name: masked(text) for name, text in cause.items()} for cause in causes)
+    return replace(status, message=masked(status.message), causes=causes)
+
+
+def _without_keys(message: str) -> str:
+    """Mask the URLs in field paths, and the keys of list items that may not be quoted."""
     return _KEY_IN_PATH.sub(MASK, _KEY_OF_ITEM.sub(_quoted_item, message))
 
 
@@ -93,10 +122,12 @@ def _without_strings(message: str, quote: Callable[[str, str], str]) -> str:
     hidden: dict[str, str] = {}
     for found, end in zip(rejected, [*(one.start() for one in rejected[1:]), None], strict=True):
         literal, explanation = found["value"], message[found.end() : end]
-        shown = quote(literal, message[max(0, found.start() - _FIELD_CHARACTERS) : found.start()])
+        before = message[max(0, found.start() - _FIELD_CHARACTERS) : found.start()]
+        shown = quote(literal, before)
         if shown != literal:
             hidden[literal] = shown
-            if len(text := unquoted(literal)) >= MIN_CHARACTERS:
+            # If the value is a part of the field's path, then a gap there would reveal it.
+            if len(text := unquoted(literal)) >= MIN_CHARACTERS and text not in before.rpartition(" ")[2]:
                 explanation = explanation.replace(literal, shown).replace(text, MASK)
         parts += [message[found.start() : found.start("value")], shown, explanation]
     return _replace_strings("".join(parts), hidden) if hidden else message
@@ -136,8 +167,8 @@ def _is_about_a_key(text: str, before: str) -> bool:
 # ---------------------------------------------------------------------- objects and lists
 
 _CONTAINER = re.compile(
-    # A CEL rule is no data, even if it has a map.
-    r"(?P<rule>failed (?:rule|expression): .*?(?=, \S+: \w+ value: |\Z))"
+    # A CEL rule is no data, even if it has a map. Nor are the RBAC rules that a client lacks, or GKE's violations.
+    r"(?P<rule>(?:failed rule|failed expression|not currently held|Violations details):\s.*?(?=, \S+: \w+ value: |\Z))"
     # With its strings in quotes: a rejected value in JSON or in Go's syntax, and any object in JSON or Python's syntax.
     r"""|(?:(?<= value: )(?:[&*\w.\[\]]{1,200}?(?:interface \{\})?(?=\{))?|(?=\{\s*(?:"[^"]*+"|'[^']*+')\s*:))(?P<quoted>[{\[])"""
     # With strings that may lack quotes or be escaped twice, so that any bracket may be a part of one.

@@ -17,6 +17,7 @@ REMEMBERED = 1000
 _WARNING = re.compile(r'\b299 \S+ "((?:[^"\\]|\\.)*)"')
 _RESOURCE = re.compile(r"(/api/[^/]+|/apis/[^/]+/[^/]+)(?:/namespaces/[^/]+)?(/[^/]+).*")
 _QUOTES_NO_VALUE = re.compile(r"(unknown|duplicate) field |\S+ \S+ is deprecated")
+_LIST_INDEX = re.compile(r"\[\d+\]")  # the server warns of each item that has an unknown field
 _PARENT_PATH = re.compile(r'(?<= field ").*\.')
 
 
@@ -30,7 +31,7 @@ def log_warnings(client: Hashable, method: str, path: str, headers: Mapping[str,
             text = NOT_SHOWN
         elif sensitive:  # The path to a field may have the keys of maps.
             text = _PARENT_PATH.sub("….", text)
-        if next(_times_seen(client, _RESOURCE.sub(r"\1\2", path), text)) == 0:
+        if next(_times_seen(client, _RESOURCE.sub(r"\1\2", path), _LIST_INDEX.sub("", text))) == 0:
             _log.warning("%s %s: the server warns: %s", method, path, text)
 
 

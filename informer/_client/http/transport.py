@@ -23,7 +23,7 @@ from informer._client.http.server_messages import (
     DENIAL,
     NOT_SHOWN,
     one_line,
-    without_keys,
+    without_hidden_keys,
     without_sensitive_values,
     without_values,
 )
@@ -36,7 +36,6 @@ from informer._listerwatcher import timeouts
 
 ERROR_BYTES = 256 << 10
 """The maximum number of bytes that are read from the error response to a list or watch. A `Status` can have 100 long causes."""
-_MAX_CAUSES = 1000
 _REASON_CHARACTERS = 100
 _MESSAGE = re.compile(r'"message":\s*("[^"\\]*+(?:\\.[^"\\]*+)*+)')
 
@@ -207,20 +206,21 @@ def from_status(
 ) -> ApiError:
     """Build an ApiError from a `Status`. If the HTTP status was 200, the `Status` supplies the error's status code."""
     code = http_status if http_status != 200 else status.code or 500
+    status = without_hidden_keys(status)
     redact = without_sensitive_values if sensitive else without_values
     causes: tuple[Mapping[str, str], ...]
     denial = DENIAL.search(status.message) if sensitive else None
     if denial:
         # A webhook or a policy writes its own message, reason and causes, and any of them may quote the object.
         message = redact(status.message[: denial.end()]) + NOT_SHOWN
-        causes = tuple({**cause, "message": NOT_SHOWN} for cause in status.causes[:_MAX_CAUSES])
+        causes = tuple({**cause, "message": NOT_SHOWN} for cause in status.causes)
         reason = status.reason if status.reason in _STANDARD_REASONS else ""
     else:
         message = redact(status.message)
-        causes = tuple(_without_content(cause, redact) for cause in status.causes[:_MAX_CAUSES])
+        causes = tuple(_without_content(cause, redact) for cause in status.causes)
         reason = status.reason
     return ApiError(
-        f"{what}: {one_line(message) or 'no message'}",
+        f"{what}: {one_line(message, keep_end=True) or 'no message'}",
         status=code,
         reason=one_line(reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
         causes=causes,
@@ -229,14 +229,11 @@ def from_status(
 
 
 def _without_content(cause: Mapping[str, str], redact: Callable[[str], str]) -> Mapping[str, str]:
-    """Return a cause without the parts that can quote an object."""
-    redacted = dict(cause)
-    if "field" in cause:
-        redacted["field"] = without_keys(cause["field"])
-    if "message" in cause:
-        prefix = f"{redacted.get('field', '')}: "  # as in the message of the whole `Status`, which `redact` expects
-        redacted["message"] = redact(prefix + cause["message"]).removeprefix(prefix)
-    return redacted
+    """Return a cause without the parts of its message that can quote an object."""
+    if "message" not in cause:
+        return cause
+    prefix = f"{cause.get('field', '')}: "  # as in the message of the whole `Status`, which `redact` expects
+    return {**cause, "message": redact(prefix + cause["message"]).removeprefix(prefix)}
 
 
 # The API server's usual reason for each status code. These are used if a response has no reason, as with a proxy's

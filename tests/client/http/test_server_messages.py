@@ -48,6 +48,11 @@ def test_rejection_keeps_only_its_explanation(name, secret):
             "spec.tokens[0]: Invalid value: *** (8 characters): too large",
         ),
         ('a: Invalid value: "me:hunter": unknown: me:hunter', "a: Invalid value: *** (9 characters): unknown: ***"),
+        (
+            'a.token: Invalid value: "token": a.token is short',
+            "a.token: Invalid value: *** (5 characters): a.token is short",
+        ),
+        ('invalid port ":hunter" after host', "invalid port *** (7 characters) after host"),
         (f"spec.urls.{SECRET}: Required value", "spec.urls.***: Required value"),
         (f'unknown field "spec.{SECRET}"', 'unknown field "spec.***"'),
         (
@@ -59,7 +64,7 @@ def test_rejection_keeps_only_its_explanation(name, secret):
 )
 def test_secret_field_key_or_token_is_masked(message, shown):
     """When the server names a secret field's value, a URL as a key, or a URL with a token, it should be masked."""
-    error = rejected(message, field=f"spec.urls[{SECRET}]")
+    error = rejected(message)
     assert error.message == f"POST: {shown}"
     assert "hunter" not in repr(vars(error))
 
@@ -77,6 +82,8 @@ def test_secret_field_key_or_token_is_masked(message, shown):
         "spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals' are forbidden",
         DENIED + '[repos] allowed repos are ["a.test/", "b.test/"]',
         DENIED + '[labels] you must provide labels: {"owner"}',
+        DENIED + 'Violations details: {"[denied by no-privilege]":["container app is privileged"]}',
+        'is attempting to grant RBAC permissions not currently held: {APIGroups:[""], Verbs:["get" "list"]}',
         DENIED + '{"code":403,"error":{"message":"over quota"}}',
         'failed calling webhook "a.test": Post "https://a.b.svc:443/validate-v1alpha1-web?timeout=10s": EOF',
         'an error on the server ("{\\"error\\":\\"no route\\"}") has prevented the request from succeeding',
@@ -89,6 +96,21 @@ def test_explanation_stays(message):
     """When a message has only allowed values, patterns, rules, names or an error in JSON, it should be unchanged."""
     error = rejected(message)
     assert (error.message, error.causes[0]["message"]) == (f"POST: {message}", message)
+
+
+@pytest.mark.parametrize("key", ["me:hunter@db", "host=db password=hunter", "jdbc:mysql://db/x?password=hunter"])
+@pytest.mark.parametrize("path", ["spec.urls.$", "spec.urls[$]"])
+def test_connection_string_as_a_key_is_masked(key, path):
+    """When the server rejects a field whose key is a connection string, neither message nor cause should have that key."""
+    field, shown = path.replace("$", key), path.replace("$", "***")
+    error = rejected(f"{field}: Required value", field=field)
+    assert (error.message, error.causes[0]["field"]) == (f"POST: {shown}: Required value", shown)
+
+
+def test_long_page_of_a_proxy_loses_its_end():
+    """When a proxy's long error page ends with the request's cookies, the error should show only its beginning."""
+    message = error_of(403, b"Forbidden " + b"<p>text</p>" * 200 + b"Cookie: hunter").message
+    assert (message.startswith("POST: Forbidden <p>"), "hunter" in message) == (True, False)
 
 
 def test_proxys_error_in_json_stays():

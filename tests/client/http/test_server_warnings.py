@@ -43,3 +43,10 @@ def test_least_recently_seen_warning_is_forgotten(caplog):
         headers = CIMultiDict([("Warning", '299 - "always"'), ("Warning", f'299 - "{number}"')])
         log_warnings(caplog, "GET", "/version", headers, sensitive=False)
     assert (caplog.text.count("warns: always"), caplog.text.count("warns: 0\n")) == (1, 2)
+
+
+def test_unknown_field_of_many_items_is_logged_once(caplog):
+    """When the server warns of the same unknown field in each item of a list, it should log only the first."""
+    headers = CIMultiDict(("Warning", f'299 - "unknown field \\"status.pools[{n}].note\\""') for n in range(100))
+    log_warnings(caplog, "PATCH", "/apis/a/v1/pools", headers, sensitive=False)
+    assert [line.partition("warns: ")[2] for line in caplog.messages] == ['unknown field "status.pools[0].note"']
