@@ -67,7 +67,7 @@ def _traces(reason: str, value: str) -> Collection[bytes]:
         if len(phrase) == MIN_PHRASE_CHARACTERS and "'" not in phrase:  # a quotation is a piece
             traces.add(phrase.encode())
         # An ordinary word is hidden if it is the value of a field such as `password`.
-        if len(word[1] or "") >= MIN_CHARACTERS and word[0] not in value:
+        if len(word[1] or "") >= MIN_CHARACTERS and word[0] not in value and word[0].encode() not in traces:
             traces.add((f'"{word[0]}' if word[0].isalpha() else word[0]).encode())
     return {trace.lower() for trace in traces}
 
@@ -132,7 +132,9 @@ class _Strings:
     def _mask(self, reason: str) -> str:
         if self._hidden:
             reason = self._hidden.mask(reason)
+        if not self._notes:
+            return reason
         # If an operator stores the reason, and that copy changed the next reason, then it would write for ever.
         opening = _WORD.findall(reason)[:3]
         others = [note for note in self._notes if MASK not in note and not all(word in note for word in opening)]
-        return HiddenStrings(others, self._shown).mask(reason) if others else reason
+        return HiddenStrings(others, self._shown).mask(reason)
