@@ -241,9 +241,9 @@ async def test_unset_pydantic_field_that_keeps_its_value_is_logged_once(server, 
     cls = status_class("pydantic")
     await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
     ready, url = warnings(caplog)
-    assert "field ready keeps its stored value, because this Status leaves it unset" in ready
+    assert "status.ready keeps its stored value, because this Status leaves it unset" in ready
     assert "replace=True" in ready
-    assert "field url keeps" in url
+    assert "status.url keeps" in url
     assert "a.test" not in url
 
 
@@ -255,7 +255,7 @@ async def test_unset_field_in_a_map_of_instances_is_logged_once(server, caplog):
     cls = make("pydantic", "Status", zones=(dict[str, zone], {}))
     await write_status(server, cls, cls(zones={key: zone(name="new") for key in "ab"}), typed=True)
     (warning,) = warnings(caplog)
-    assert "ready keeps its stored value, because this Zone" in warning
+    assert "status.zones[*].ready keeps its stored value, because this Zone" in warning
 
 
 @pytest.mark.parametrize(
@@ -263,12 +263,28 @@ async def test_unset_field_in_a_map_of_instances_is_logged_once(server, caplog):
     [lambda read: read.model_copy(update={"phase": "Failed"}), lambda _: {"phase": "Failed"}],
     ids=["copy", "dict"],
 )
-async def test_no_warning_for_a_partial_update_that_the_warning_advises(server, caplog, status):
+async def test_no_warning_for_a_dict_or_a_copy(server, caplog, status):
     """When the status is patched with a dict, or with a copy of the status that was read, it should not warn."""
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     model = make("pydantic", status=(status_class("pydantic") | None, None))
     await run(server, model, lambda site, context: context.patch_status(status(site.status)))
     assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("in_place", [True, False])
+async def test_no_warning_for_a_field_that_this_reconcile_has_written(server, caplog, in_place):
+    """When the status that was read lacks a field that the reconcile has since patched, writing it should not warn."""
+    server.patch(WEBSITES, "a", {"status": {"phase": "New"}}, namespace="shop")
+
+    async def act(site, context):
+        await context.patch_status({"ready": True})
+        status = site.status if in_place else site.status.model_copy()
+        status.phase = "Up"
+        await context.patch_status(status)
+
+    await run(server, make("pydantic", status=(status_class("pydantic") | None, None)), act)
+    assert status_of(server, WEBSITES) == {"phase": "Up", "ready": True, "conditions": []}
     assert warnings(caplog) == []
 
 

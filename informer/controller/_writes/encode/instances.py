@@ -259,7 +259,7 @@ class InstanceWriter:
             body = self._without_old_class(body, switch, obj)
         self._complete_owner_references(body, obj)
         if self.status_mode == "merge":
-            self._warn_of_kept_fields(status, {switch.path for switch in comparison.switched})
+            self._warn_of_kept_fields(status, {switch.path for switch in comparison.switched}, baseline)
 
         passed_on = comparison.passed_on
         if mode is not WriteMode.CHANGES:
@@ -410,13 +410,17 @@ class InstanceWriter:
         same_as = (self.resource, path[:2], mistake)  # a deeper path may contain the names of objects
         self.writer.warn_once(f"in a write to {self.resource}, {path_text(path)} is {mistake}", same_as)
 
-    def _warn_of_kept_fields(self, status: Position, switched: set[Path]) -> None:
-        for cls, key in unset_defaults.kept_fields(status, switched):
+    def _warn_of_kept_fields(self, status: Position, switched: set[Path], baseline: Baseline | None) -> None:
+        kept = [*unset_defaults.kept_fields(status, switched)]
+        if kept and baseline:  # a copy of what was read cannot have the fields that this reconcile has written since
+            as_read = {*unset_defaults.kept_fields(status._replace(stored=baseline.read.get("status")), switched)}
+            kept = [one for one in kept if one in as_read]
+        for cls, path in kept:
             self.writer.warn_once(
-                f"in a write to {self.resource}, the status field {key} keeps its stored value, because this"
+                f"in a write to {self.resource}, {path_text(('status', *path))} keeps its stored value, because this"
                 f" {cls.__name__} leaves it unset. To write the default, pass replace=True. To keep the value without"
-                " this warning, patch a dict, or a copy of the status that you have read",
-                (cls, key),
+                " this warning, patch a dict of only the fields to set",
+                (cls, path[-1]),
             )
 
 

@@ -64,10 +64,11 @@ def reject_unsent_removals(at: Position, *, in_instance: bool = False) -> None:
         reject_unsent_removals(field, in_instance=in_instance)
 
 
-def kept_fields(at: Position, switched: Collection[Path]) -> Iterator[tuple[type, str]]:
-    """Yield the class and key of each unset pydantic field that keeps a stored value other than its default.
+def kept_fields(at: Position, switched: Collection[Path]) -> Iterator[tuple[type, tuple[str | None, ...]]]:
+    """Yield the class and relative path of each unset pydantic field that keeps a stored value other than its default.
 
-    Nothing is kept at the `switched` paths, where another class of a union replaces the stored one.
+    None stands for the key of a map, which may be secret. Nothing is kept at the `switched` paths, where another class
+    of a union replaces the stored one.
     """
     path, written, read, stored = at
     if not (isinstance(written, dict) and isinstance(stored, dict)) or path in switched:
@@ -78,9 +79,10 @@ def kept_fields(at: Position, switched: Collection[Path]) -> Iterator[tuple[type
         if field.stored is None or field.path == CONDITIONS:
             continue
         if not (isinstance(written, EncodedInstance) and key in written.unset):
-            yield from kept_fields(field, switched)
+            step = key if isinstance(written, EncodedInstance) else None
+            yield from ((cls, (step, *rest)) for cls, rest in kept_fields(field, switched))
         elif not any(same_json(value, form) for form in (field.stored, read.get(key, field.stored))):
-            yield type(written.instance), key
+            yield type(written.instance), (key,)
 
 
 def _reset_defaults(written: EncodedInstance, read: dict[str, Any], stored: dict[str, Any]) -> list[str]:
