@@ -24,7 +24,7 @@ from informer._models import write_back
 from informer._models.encoded import EncodedInstance, has_instances
 from informer._models.list_items import pair_with_stored
 from informer._models.position import Position, is_comparable, key_in, with_stored_map_keys
-from informer._models.undeclared_fields import continued_items
+from informer._models.undeclared_fields import OldItem, by_identity, continued_items
 
 
 @frozen
@@ -41,6 +41,9 @@ class Overlay:
     stored: dict[str, Any]
     guess: Callable[[EncodedInstance, str, Path], str]
     _origins: dict[int, tuple[Any, Any]] = Factory(lambda self: _origins(self.read, self.stored), takes_self=True)
+    _related: dict[Path, dict[int, OldItem]] = Factory(
+        lambda self: {(): {0: (self.read, self.stored)}}, takes_self=True
+    )
 
     def result(self, written: dict[str, Any]) -> dict[str, Any]:
         """Return the stored object with the differences between `read` and `written`, as plain JSON values.
@@ -56,8 +59,8 @@ class Overlay:
             at = Position(at.path, at.written, *origin)
         if at.stored is not None and _is_same(at.written, at.read):
             return at.stored
-        if at.stored is None and not has_instances(at.written):
-            return at.written  # plain JSON needs no walk, however deeply it is nested
+        if at.stored is None and not has_instances(at.written) and not self._related_to(at.path):
+            return at.written  # plain JSON that can hold no moved item needs no walk, however deeply it is nested
         if isinstance(at.written, list):
             return self._list(at)
         if not isinstance(at.written, dict):
@@ -68,6 +71,17 @@ class Overlay:
 
     def _origin_of(self, value: Any) -> tuple[Any, Any] | None:
         return self._origins.get(id(value.instance)) if isinstance(value, EncodedInstance) else None
+
+    def _related_to(self, path: Path) -> dict[int, OldItem]:
+        """Return the old values whose paths differ from `path` only in list indexes, and so have the same schema.
+
+        A dict is recognized only among those, because any other schema may lack its undeclared fields.
+        """
+        path = tuple(0 if isinstance(step, int) else step for step in path)
+        if path not in self._related:
+            parents = self._related_to(path[:-1]).values()
+            self._related[path] = by_identity([child for parent in parents for child in _children(*parent, path[-1])])
+        return self._related[path]
 
     def _changed_object(self, at: Position) -> dict[str, Any]:
         _, written, read, stored = at
@@ -104,11 +118,22 @@ class Overlay:
                     f"the model leaves out or rewrites items of {path_text(at.path)}, so this edit would lose them;"
                     " edit that list without model="
                 )
-        copied_from = continued_items(at, old, self._origin_of)
+        copied_from = continued_items(at, old, self._origin_of, related=self._related_to((*at.path, 0)))
         return [
             self._value(Position((*at.path, n), item, *copied_from.get(n, (None, None))))
             for n, item in enumerate(at.written)
         ]
+
+
+def _children(read: Any, stored: Any, step: str | int) -> list[OldItem]:
+    """Return the field that is stored under a key, or all items for an index."""
+    if isinstance(step, int):
+        return pair_with_stored(read, stored) if isinstance(read, list) and isinstance(stored, list) else []
+    if not (isinstance(read, dict) and isinstance(stored, dict) and step in stored):
+        return []
+    read = with_stored_map_keys(Position((), {}, read, stored)).read
+    keys = [step] if step in read else [key for key in read if key_in(read, stored, key) == step]
+    return [(read[key], stored[step]) for key in keys]
 
 
 def _origins(read: Any, stored: Any) -> dict[int, tuple[Any, Any]]:

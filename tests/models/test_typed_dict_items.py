@@ -1,4 +1,4 @@
-"""An edit recognizes a `TypedDict` by its identity, in the list from which it was read."""
+"""An edit recognizes a `TypedDict` by its identity, in the lists that have the schema of the one from which it was read."""
 
 from functools import cache
 from typing import TypedDict
@@ -92,6 +92,28 @@ async def test_item_in_a_list_of_lists(server):
     cls = make("attrs", rows=(list[list[Rule]], REQUIRED))
     spec = await edited(server, cls, {"rows": [[FIRST], [SECOND]]}, lambda spec: spec.rows[1][0].update(port=3))
     assert spec == {"rows": [[FIRST], [SECOND | {"port": 3}]]}
+
+
+class Host(TypedDict, total=False):
+    host: str
+    rules: list[Rule]
+
+
+@pytest.mark.parametrize("others", [[SECOND], [], None], ids=["filled", "empty", "absent"])
+@pytest.mark.parametrize("is_new", [False, True])
+async def test_item_that_is_moved_to_a_list_with_the_same_schema(server, others, is_new):
+    """When an item moves to the same list of another parent, old or new, it should keep its undeclared fields."""
+    target = {"host": "b"} if others is None else {"host": "b", "rules": others}
+
+    def change(spec):
+        if is_new:
+            spec.all_hosts.append({"host": "c"})
+        spec.all_hosts[-1].setdefault("rules", []).append(spec.all_hosts[0]["rules"].pop())
+
+    stored = {"all_hosts": [{"host": "a", "rules": [FIRST]}, target]}
+    spec = await edited(server, make("attrs", all_hosts=(list[Host], REQUIRED)), stored, change)
+    moved = [target, {"host": "c", "rules": [FIRST]}] if is_new else [target | {"rules": [*(others or ()), FIRST]}]
+    assert spec == {"all_hosts": [{"host": "a", "rules": []}, *moved]}
 
 
 async def test_item_inside_a_changed_copy(server):
