@@ -4,31 +4,39 @@
 2. The asterisks that pydantic writes for a secret are replaced with the secret (`_reveal_secrets`).
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
+
+A custom serializer may reorder or filter a list, so steps 2 and 3 pair its items by their content (`_sources`).
 """
 
 from __future__ import annotations
 
+import copy
 import json
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import datetime, timedelta
 from enum import Enum
 from functools import lru_cache, partial
+from importlib import import_module
 from pathlib import PurePath
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 from attrs import frozen
 
 from informer._models.duration import Duration
 from informer._models.encoded import EncodedDict, EncodedInstance
+from informer._models.list_items import pair_items
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.schemas import PydanticField
 from informer._models.pydantic.types import OWN_TYPE
 
 _MASK = "**********"
+
+_Write: TypeAlias = Callable[[Any], Any]
+"""Serializes a value as if it were at a certain position of an instance."""
 
 
 class UnreadableByGo(NamedTuple):
@@ -57,15 +65,17 @@ def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
     """
     cls: Any = type(instance)
     written = _serialize(instance, exclude_none=exclude_none, is_read=is_read)
-    return _Annotator(pydantic_schemas.classes_in(cls), is_read).annotate(instance, written)
+    annotator = _Annotator(pydantic_schemas.classes_in(cls), exclude_none, is_read)
+    return annotator.annotate(instance, written, lambda value: value)
 
 
-def _serialize(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
+def _serialize(instance: Any, *, exclude_none: bool, is_read: bool, **options: Any) -> Any:
     cls: Any = type(instance)
     if hasattr(instance, "model_dump"):
         dump_instance = instance.model_dump
     else:
         dump_instance = partial(pydantic_schemas.adapter(cls).dump_python, instance)
+    dump_instance = partial(dump_instance, **options)
     # Only a round trip writes a `pydantic.Json` field as a string. It is not always on, because it drops
     # computed fields.
     write = partial(
@@ -113,17 +123,35 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        return [reveal(item, written_item) for item, written_item in zip(value, written, strict=True)]
+        return [*map(reveal, _sources([*value], written, lambda items: items), written)]
     if is_same_size and isinstance(value, Mapping):
-        # Entries are paired by position, because JSON mode turns keys into strings.
+        # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
-        return {key: reveal(item, written[key]) for key, item in pairs}
+        return {key: reveal(value.get(key, item), written[key]) for key, item in pairs}
 
     if _MASK in repr(written) and value != written:  # if they are equal, the user's data really has asterisks
         raise TypeError(
             f"{cls.__name__} serializes a secret as asterisks. To fix it, make its serializer call get_secret_value()"
         )
     return written
+
+
+def _sources(items: Sequence[Any], written: list[Any], write: _Write) -> Sequence[Any]:
+    """Return the item from which each written item was serialized, or None if there is no such item.
+
+    Each item is serialized again in a list of its own, which shows its form even if the serializer also rewrites it.
+    """
+    if len(items) == len(written) and not any(isinstance(one, dict | list) for one in written):
+        return items
+    forms = [*items]
+    for n, item in enumerate(items):
+        with suppress(Exception):  # a serializer may reject a list of one item, or add to it
+            (forms[n],) = write([item]) or [None]
+    if forms == written:
+        return items
+    as_json = partial(import_module("pydantic_core").to_jsonable_python, by_alias=True, bytes_mode="hex", fallback=str)
+    pairs = pair_items(as_json(written), as_json(forms))
+    return [items[pairs[n]] if n in pairs else None for n in range(len(written))]
 
 
 def _cannot_hold_secret(value: Any) -> bool:
@@ -149,29 +177,35 @@ class _Annotator:
 
     Attributes:
         classes: The attributes of each class that the instance's schema contains.
+        exclude_none: See `dump`.
         is_read: See `dump`.
     """
 
     classes: Mapping[type, Sequence[PydanticField]]
+    exclude_none: bool
     is_read: bool
 
-    def annotate(self, value: Any, written: Any) -> Any:
+    def annotate(self, value: Any, written: Any, write: _Write) -> Any:
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
-            return self.annotate(value.root, written)
+            return self.annotate(value.root, written, partial(self._write, value, "root", None))
         match value, written:
             case Metadata(), dict():
                 return value  # the encoder knows which of its empty fields to leave out
             case Mapping(), dict() if len(value) == len(written):
                 # JSON mode has turned keys such as numbers and enum members into strings.
                 by_string = {str(key.value if isinstance(key, Enum) else key): item for key, item in value.items()}
-                fields = {key: self.annotate(value.get(key, by_string.get(key)), item) for key, item in written.items()}
+                fields = {
+                    key: self.annotate(value.get(key, by_string.get(key)), item, partial(_write_entry, write, key))
+                    for key, item in written.items()
+                }
                 return EncodedDict(value, fields)
             case _, dict():
                 return self._annotate_instance(value, written)
             case AbstractSet(), list():
                 return _in_stable_order(written)
-            case Sequence(), list() if len(value) == len(written):
-                return [*map(self.annotate, value, written)]
+            case Sequence(), list() if not isinstance(value, str | bytes):
+                annotate = partial(self.annotate, write=lambda item: write([item])[0])
+                return [*map(annotate, _sources(value, written, write), written)]
             case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
                 return UnreadableByGo(written) if self.is_read and not isinstance(value, Duration) else value
             case datetime(), str() if value.utcoffset() is None and written == value.isoformat():
@@ -184,6 +218,13 @@ class _Annotator:
                 return value  # plain `bytes`, which the encoder writes as base64
         return written
 
+    def _write(self, instance: Any, name: str, key: str | None, value: Any) -> Any:
+        """Return the JSON that an attribute would have with another value. The `key` of a `RootModel` is None."""
+        changed = copy.copy(instance)
+        object.__setattr__(changed, name, value)
+        serialize = partial(_serialize, changed, exclude_none=self.exclude_none, is_read=self.is_read)
+        return serialize() if key is None else serialize(include={name})[key]
+
     def _annotate_instance(self, instance: Any, written: dict[str, Any]) -> dict[str, Any]:
         cls: Any = type(instance)
         classes = self.classes
@@ -193,19 +234,23 @@ class _Annotator:
             return written
 
         encoded = EncodedInstance(instance, written)
-        nested = _Annotator(classes, self.is_read)
+        nested = _Annotator(classes, self.exclude_none, self.is_read)
         for field in classes[cls]:
             key = field.alias or field.name
             if key not in written:
                 continue  # excluded, or None in an apply
             value = getattr(instance, field.name, None)
-            encoded[key] = nested.annotate(value, written[key])
+            encoded[key] = nested.annotate(value, written[key], partial(self._write, instance, field.name, key))
             if field.alias is None and (key,) not in field.read_at:
                 key = _move_to_validation_alias(encoded, key, field)
             if (key,) in field.read_at:
                 encoded.aliases[key] = [str(path[0]) for path in field.read_at if len(path) == 1]
             _note_if_default(encoded, key, field, value)
         return encoded
+
+
+def _write_entry(write_map: _Write, key: str, value: Any) -> Any:
+    return write_map({key: value})[key]
 
 
 def _in_stable_order(items: list[Any]) -> list[Any]:

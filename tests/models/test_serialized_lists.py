@@ -1,0 +1,98 @@
+"""A pydantic serializer that reorders or filters a list does not move data from one item to another."""
+
+from typing import Annotated
+
+import pytest
+
+from tests.models.editing import edited
+from tests.models.reading import REQUIRED, make
+from tests.models.test_pydantic_json import patched
+
+pydantic = pytest.importorskip("pydantic")
+TypedDict = pytest.importorskip("typing_extensions").TypedDict
+
+
+def by_host(rules):
+    return sorted(rules, key=lambda rule: dict(rule)["host"])
+
+
+def lowered(rules):
+    return [{"host": dict(rule)["host"].lower()} for rule in rules]
+
+
+def with_catch_all(rules):
+    return rules if dict(rules[-1])["host"] == "z" else [*rules, {"host": "z"}]
+
+
+def rename(rule, host):
+    (rule if isinstance(rule, dict) else vars(rule))["host"] = host
+
+
+@pytest.fixture(params=["TypedDict", "BaseModel"])
+def rule(request):
+    if request.param == "TypedDict":
+        return TypedDict("Rule", {"host": str})
+    return make("pydantic", "Rule", host=(str, REQUIRED))
+
+
+@pytest.fixture(params=["field", "map", "root"])
+def edit(request, server, rule):
+    """Return a function that edits the rules `b`, `c` and `z`, and returns each stored host with its undeclared `auth`."""
+
+    async def run(serializer, change):
+        hint = Annotated[list[rule], pydantic.PlainSerializer(serializer)]
+        rules = [{"host": host, "auth": host.upper()} for host in "bcz"]
+        hint, stored, rules_in = {
+            "field": (hint, rules, lambda value: value),
+            "map": (dict[str, hint], {"k": rules}, lambda value: value["k"]),
+            "root": (pydantic.RootModel[hint], rules, lambda value: getattr(value, "root", value)),
+        }[request.param]
+        cls = make("pydantic", rules=(hint, REQUIRED))
+        spec = await edited(server, cls, {"rules": stored}, lambda spec: change(rules_in(spec.rules)))
+        return " ".join(one["host"] + one.get("auth", "") for one in rules_in(spec["rules"]))
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("serializer", "expected"), [(by_host, "a bB cC zZ"), (lambda rules: rules[::-1], "a zZ cC bB")]
+)
+async def test_item_is_appended_to_a_reordered_list(edit, rule, serializer, expected):
+    """When a serializer reorders a list that has a new item, the old items should keep their own undeclared fields."""
+    assert await edit(serializer, lambda rules: rules.append(rule(host="a"))) == expected
+
+
+@pytest.mark.parametrize(
+    ("serializer", "expected"),
+    [
+        pytest.param(by_host, "XC YB zZ", id="sorts"),
+        pytest.param(lambda rules: by_host(lowered(rules)), "xC yB zZ", id="rewrites and sorts"),
+        pytest.param(lambda rules: [one for one in rules if dict(one)["host"] != "Y"], "XC zZ", id="filters"),
+        pytest.param(lambda rules: rules, "YB XC zZ", id="keeps"),
+        pytest.param(lowered, "yB xC zZ", id="rewrites"),
+        pytest.param(with_catch_all, "YB XC zZ", id="completes"),
+        pytest.param(lambda rules: [rules[0], rules[1], rules[2]], "YB XC zZ", id="needs every item"),
+    ],
+)
+async def test_items_are_changed_in_place(edit, serializer, expected):
+    """When items of a list with a serializer are changed in place, each should keep its own undeclared fields."""
+
+    def change(rules):
+        rename(rules[0], "Y")
+        rename(rules[1], "X")
+
+    assert await edit(serializer, change) == expected
+
+
+async def test_secrets_stay_with_their_items(server):
+    """When a serializer reorders a list or a map only in JSON mode, each secret should be written in its own place."""
+    login = make("pydantic", "Login", host=(str, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    by_key = pydantic.WrapSerializer(lambda value, write: dict(sorted(write(value).items())), when_used="json")
+
+    class Spec(pydantic.BaseModel):
+        logins: Annotated[list[login], pydantic.PlainSerializer(by_host, when_used="json")]
+        tokens: Annotated[dict[str, pydantic.SecretStr], by_key]
+
+    logins = [{"host": "b", "password": "B"}, {"host": "a", "password": "A"}]
+    tokens = {"b": "B", "a": "A"}
+    assert await patched(server, Spec(logins=logins, tokens=tokens)) == {"logins": logins[::-1], "tokens": tokens}
