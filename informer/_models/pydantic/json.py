@@ -66,7 +66,7 @@ def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
     cls: Any = type(instance)
     written = _serialize(instance, exclude_none=exclude_none, is_read=is_read)
     annotator = _Annotator(pydantic_schemas.classes_in(cls), exclude_none, is_read)
-    return annotator.annotate(instance, written, lambda value: value)
+    return annotator.annotate(instance, written, None)
 
 
 def _serialize(instance: Any, *, exclude_none: bool, is_read: bool, **options: Any) -> Any:
@@ -95,6 +95,15 @@ def _serialize(instance: Any, *, exclude_none: bool, is_read: bool, **options: A
 @lru_cache(1024)
 def _has_json_field(cls: type) -> bool:
     return any(schema["type"] == "json" for schema in pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema))
+
+
+@lru_cache(1024)
+def _has_custom_serializer(cls: type) -> bool:
+    """Return whether the program's own code takes part in serializing a class, and so may reorder a list."""
+    schemas = pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema)
+    serializers = [one.get("serialization", {}) for one in schemas if OWN_TYPE not in one.get("metadata", ())]
+    functions = [getattr(cls, "model_dump", None), *(serializer.get("function") for serializer in serializers)]
+    return any(not str(getattr(one, "__module__", "")).startswith("pydantic.") for one in functions if one)
 
 
 @lru_cache(1024)
@@ -185,9 +194,10 @@ class _Annotator:
     exclude_none: bool
     is_read: bool
 
-    def annotate(self, value: Any, written: Any, write: _Write) -> Any:
+    def annotate(self, value: Any, written: Any, write: _Write | None) -> Any:
+        """Return the annotated JSON of a value. `write` is None unless a custom serializer may have changed it."""
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
-            return self.annotate(value.root, written, partial(self._write, value, "root", None))
+            return self.annotate(value.root, written, self._writer(value, "root", None, write))
         match value, written:
             case Metadata(), dict():
                 return value  # the encoder knows which of its empty fields to leave out
@@ -195,15 +205,19 @@ class _Annotator:
                 # JSON mode has turned keys such as numbers and enum members into strings.
                 by_string = {str(key.value if isinstance(key, Enum) else key): item for key, item in value.items()}
                 fields = {
-                    key: self.annotate(value.get(key, by_string.get(key)), item, partial(_write_entry, write, key))
+                    key: self.annotate(
+                        value.get(key, by_string.get(key)), item, write and partial(_write_entry, write, key)
+                    )
                     for key, item in written.items()
                 }
                 return EncodedDict(value, fields)
             case _, dict():
-                return self._annotate_instance(value, written)
+                return self._annotate_instance(value, written, write)
             case AbstractSet(), list():
                 return _in_stable_order(written)
-            case Sequence(), list() if not isinstance(value, str | bytes):
+            case Sequence(), list() if write is None and len(value) == len(written):
+                return [self.annotate(item, one, None) for item, one in zip(value, written, strict=True)]
+            case Sequence(), list() if write and not isinstance(value, str | bytes):
                 annotate = partial(self.annotate, write=lambda item: write([item])[0])
                 return [*map(annotate, _sources(value, written, write), written)]
             case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
@@ -218,6 +232,10 @@ class _Annotator:
                 return value  # plain `bytes`, which the encoder writes as base64
         return written
 
+    def _writer(self, instance: Any, name: str, key: str | None, outer: _Write | None) -> _Write | None:
+        cls: Any = type(instance)
+        return partial(self._write, instance, name, key) if outer or _has_custom_serializer(cls) else None
+
     def _write(self, instance: Any, name: str, key: str | None, value: Any) -> Any:
         """Return the JSON that an attribute would have with another value. The `key` of a `RootModel` is None."""
         changed = copy.copy(instance)
@@ -225,7 +243,7 @@ class _Annotator:
         serialize = partial(_serialize, changed, exclude_none=self.exclude_none, is_read=self.is_read)
         return serialize() if key is None else serialize(include={name})[key]
 
-    def _annotate_instance(self, instance: Any, written: dict[str, Any]) -> dict[str, Any]:
+    def _annotate_instance(self, instance: Any, written: dict[str, Any], write: _Write | None) -> dict[str, Any]:
         cls: Any = type(instance)
         classes = self.classes
         if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or the value of an `Any` field
@@ -240,7 +258,7 @@ class _Annotator:
             if key not in written:
                 continue  # excluded, or None in an apply
             value = getattr(instance, field.name, None)
-            encoded[key] = nested.annotate(value, written[key], partial(self._write, instance, field.name, key))
+            encoded[key] = nested.annotate(value, written[key], self._writer(instance, field.name, key, write))
             if field.alias is None and (key,) not in field.read_at:
                 key = _move_to_validation_alias(encoded, key, field)
             if (key,) in field.read_at:
