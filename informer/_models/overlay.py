@@ -131,7 +131,8 @@ def _children(read: Any, stored: Any, step: str | int) -> list[OldItem]:
         return pair_with_stored(read, stored) if isinstance(read, list) and isinstance(stored, list) else []
     if not (isinstance(read, dict) and isinstance(stored, dict) and step in stored):
         return []
-    read = with_stored_map_keys(Position((), {}, read, stored)).read
+    if step not in read:  # this goes through the whole map
+        read = with_stored_map_keys(Position((), {}, read, stored)).read
     keys = [step] if step in read else [key for key in read if key_in(read, stored, key) == step]
     return [(read[key], stored[step]) for key in keys]
 

@@ -1,15 +1,21 @@
 """A pydantic serializer that reorders or filters a list does not move data from one item to another."""
 
+import dataclasses
+import enum
 from typing import Annotated
 
 import pytest
 
+from informer._models.pydantic.json import dump
 from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
 from tests.models.test_pydantic_json import patched
 
 pydantic = pytest.importorskip("pydantic")
 TypedDict = pytest.importorskip("typing_extensions").TypedDict
+
+
+Login = enum.StrEnum("Login", ["BASIC", "TOKEN"])
 
 
 def by_host(rules):
@@ -96,3 +102,38 @@ async def test_secrets_stay_with_their_items(server):
     logins = [{"host": "b", "password": "B"}, {"host": "a", "password": "A"}]
     tokens = {"b": "B", "a": "A"}
     assert await patched(server, Spec(logins=logins, tokens=tokens)) == {"logins": logins[::-1], "tokens": tokens}
+
+
+@pytest.mark.parametrize(
+    ("hint", "keys"),
+    [
+        (bytes, [b"a", b"b"]),
+        (Annotated[int, pydantic.PlainSerializer(lambda n: n + 1, when_used="json")], [0, 1]),
+        (Annotated[Login, pydantic.PlainSerializer(str.title, when_used="json")], ["basic", "token"]),
+    ],
+    ids=["bytes", "serializer of a scalar", "serializer of an enum"],
+)
+def test_secrets_stay_in_place_if_no_serializer_can_reorder_their_list(hint, keys):
+    """When the items of a list differ between pydantic's two modes, each should still be written with its own secret."""
+    item = make("pydantic", "Item", key=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    cls = make("pydantic", items=(list[item], REQUIRED))
+    instance = cls(items=[item(key=key, password=f"p{n}") for n, key in enumerate(keys)])
+    assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["p0", "p1"]
+
+
+def test_nested_dataclass_may_rely_on_its_parents_config():
+    """When a dataclass has a type that only its parent model allows, it should be written without a schema of its own."""
+
+    class Foreign:
+        pass
+
+    @dataclasses.dataclass
+    class Placement:
+        zone: str
+        toleration: Foreign | None = None
+
+    class Spec(pydantic.BaseModel, arbitrary_types_allowed=True):
+        placement: Placement
+
+    written = dump(Spec(placement=Placement("a")), exclude_none=True, is_read=False)
+    assert written == {"placement": {"zone": "a"}}

@@ -34,6 +34,7 @@ from informer._models.pydantic.schemas import PydanticField
 from informer._models.pydantic.types import OWN_TYPE
 
 _MASK = "**********"
+_MAY_HOLD_A_LIST = frozenset({"any", "definition-ref", "list", "tuple"})  # types of core schemas
 
 _Write: TypeAlias = Callable[[Any], Any]
 """Serializes a value as if it were at a certain position of an instance."""
@@ -66,7 +67,7 @@ def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
     cls: Any = type(instance)
     written = _serialize(instance, exclude_none=exclude_none, is_read=is_read)
     annotator = _Annotator(pydantic_schemas.classes_in(cls), exclude_none, is_read)
-    return annotator.annotate(instance, written, None)
+    return annotator.annotate(instance, written, _unchanged if _may_reorder(cls) else None)
 
 
 def _serialize(instance: Any, *, exclude_none: bool, is_read: bool, **options: Any) -> Any:
@@ -98,12 +99,19 @@ def _has_json_field(cls: type) -> bool:
 
 
 @lru_cache(1024)
-def _has_custom_serializer(cls: type) -> bool:
-    """Return whether the program's own code takes part in serializing a class, and so may reorder a list."""
-    schemas = pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema)
-    serializers = [one.get("serialization", {}) for one in schemas if OWN_TYPE not in one.get("metadata", ())]
-    functions = [getattr(cls, "model_dump", None), *(serializer.get("function") for serializer in serializers)]
-    return any(not str(getattr(one, "__module__", "")).startswith("pydantic.") for one in functions if one)
+def _may_reorder(cls: type) -> bool:
+    """Return whether the program's own code serializes a list in a class, or a value around one."""
+    functions = [getattr(cls, "model_dump", None)]
+    schemas = [*pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema)]
+    enums = {schema["ref"] for schema in schemas if schema["type"] == "enum" and "ref" in schema}
+    for schema in schemas:
+        below = pydantic_schemas.walk({**schema, "serialization": None})
+        inside = (one for one in below if one.get("schema_ref") not in enums)
+        if "serialization" in schema and any(one["type"] in _MAY_HOLD_A_LIST for one in inside):
+            functions.append(schema["serialization"].get("function"))
+    return any(
+        not str(getattr(one, "__module__", "")).startswith(("pydantic.", "informer.")) for one in functions if one
+    )
 
 
 @lru_cache(1024)
@@ -132,7 +140,7 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        return [*map(reveal, _sources([*value], written, lambda items: items), written)]
+        return [*map(reveal, _sources([*value], written, _unchanged) if _may_reorder(cls) else value, written)]
     if is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
@@ -195,9 +203,9 @@ class _Annotator:
     is_read: bool
 
     def annotate(self, value: Any, written: Any, write: _Write | None) -> Any:
-        """Return the annotated JSON of a value. `write` is None unless a custom serializer may have changed it."""
+        """Return the annotated JSON of a value. `write` is None unless a custom serializer may reorder a list."""
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
-            return self.annotate(value.root, written, self._writer(value, "root", None, write))
+            return self.annotate(value.root, written, write and partial(self._write, value, "root", None))
         match value, written:
             case Metadata(), dict():
                 return value  # the encoder knows which of its empty fields to leave out
@@ -232,10 +240,6 @@ class _Annotator:
                 return value  # plain `bytes`, which the encoder writes as base64
         return written
 
-    def _writer(self, instance: Any, name: str, key: str | None, outer: _Write | None) -> _Write | None:
-        cls: Any = type(instance)
-        return partial(self._write, instance, name, key) if outer or _has_custom_serializer(cls) else None
-
     def _write(self, instance: Any, name: str, key: str | None, value: Any) -> Any:
         """Return the JSON that an attribute would have with another value. The `key` of a `RootModel` is None."""
         changed = copy.copy(instance)
@@ -248,6 +252,7 @@ class _Annotator:
         classes = self.classes
         if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or the value of an `Any` field
             classes = {**pydantic_schemas.classes_in(cls), **classes}
+            write = _unchanged if _may_reorder(cls) else write
         if cls not in classes:
             return written
 
@@ -258,13 +263,19 @@ class _Annotator:
             if key not in written:
                 continue  # excluded, or None in an apply
             value = getattr(instance, field.name, None)
-            encoded[key] = nested.annotate(value, written[key], self._writer(instance, field.name, key, write))
+            encoded[key] = nested.annotate(
+                value, written[key], write and partial(self._write, instance, field.name, key)
+            )
             if field.alias is None and (key,) not in field.read_at:
                 key = _move_to_validation_alias(encoded, key, field)
             if (key,) in field.read_at:
                 encoded.aliases[key] = [str(path[0]) for path in field.read_at if len(path) == 1]
             _note_if_default(encoded, key, field, value)
         return encoded
+
+
+def _unchanged(value: Any) -> Any:
+    return value
 
 
 def _write_entry(write_map: _Write, key: str, value: Any) -> Any:
