@@ -22,6 +22,7 @@ from informer._core.quoting import MASK, may_quote, random_words
 
 MIN_CHARACTERS = 4  # a shorter string would match a part of almost any reason
 MIN_PHRASE_CHARACTERS = 10  # a shorter phrase, such as "the port", is a coincidence
+_MAX_URL_CHARACTERS = 500  # more than a reason shows
 
 FROM_THE_PROGRAM = re.compile(
     r"""((?:match(?:ing)? (?:pattern|regex)) (?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|\(raised at \S+:\d+\))"""
@@ -53,7 +54,7 @@ class HiddenStrings:
         self._shown = shown
         spellings = {spelling for text in texts if text not in shown for spelling in _spellings(text)}
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
-        self._wholes = sorted(filter(_is_distinctive, spellings | lines), key=lambda whole: (-len(whole), whole))
+        self._wholes = spellings | lines
         self._all = "\n".join(spellings)
 
     def mask(self, reason: str) -> str:
@@ -64,9 +65,9 @@ class HiddenStrings:
 
     def _mask_part(self, text: str) -> str:
         folded = text.lower()
-        for whole in self._wholes:
-            if whole[:MIN_PHRASE_CHARACTERS] in folded:
-                text = _mask_whole(text, whole)
+        begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and _is_distinctive(whole)]
+        for whole in sorted(begun, key=lambda whole: (-len(whole), whole)):
+            text = _mask_whole(text, whole)
         characters = [*text]
         for piece, (start, end) in pieces(text):
             if self._has(piece):
@@ -103,7 +104,7 @@ def _spellings(text: str) -> set[str]:
     texts = [text]
     with suppress(ValueError):
         texts.append(base64.b64decode(text, validate=True).decode())
-    forms = {quote(text, safe="", errors="replace")}
+    forms = {quote(text[:_MAX_URL_CHARACTERS], safe="", errors="replace")}
     for one in texts:
         forms |= {one, repr(one)[1:-1], json.dumps(one)[1:-1], repr(one.encode(errors="replace"))[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.

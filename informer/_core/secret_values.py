@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
 from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
-from informer._core.quoting import MASK
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
+# Such a mask may have replaced one end of a secret such as `pa:ss@word` or `mykey=x`, and left the other.
+_MASKED_BY_A_PATTERN = re.compile(r"\*\*\*@|[=/?]\*\*\*")
 _QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
@@ -45,8 +47,7 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
 
 
 def _may_quote(reason: str, heads: set[str]) -> bool:
-    # A pattern may have masked one end of a secret such as `pa:ss@word` or `mykey=x`, and left the other.
-    return f"{MASK}@" in reason or f"={MASK}" in reason or not heads.isdisjoint(_substrings(reason))
+    return _MASKED_BY_A_PATTERN.search(reason) is not None or not heads.isdisjoint(_substrings(reason))
 
 
 def _strings(value: Any) -> Iterator[str]:

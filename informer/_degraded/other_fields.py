@@ -4,14 +4,14 @@ Judging every string of an object would cost many times as much as the rest of a
 
 1. `_traces` derives from a reason what the JSON must contain if the reason repeats one of its strings.
 2. `_scalars_with` descends only into those parts of the undecoded JSON that have such a trace. Usually none has.
-3. `_Strings` sorts what was found there by whether it may be quoted, and masks the reason.
+3. `_masking_of` sorts what was found there by whether it may be quoted, and the rest is masked.
 """
 
 from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 
@@ -40,10 +40,15 @@ def without_other_fields(problems: Sequence[Problem], raw: bytes, harmless: Coll
     found = [*_scalars_with(traces, raw, ())] if traces else []
     if not found:
         return problems
-    # A gap in place of an allowed value would reveal that a password equals it.
-    expected = " ".join(problem.expected for problem in suspects if problem.expected_is_constant)
-    strings = _Strings(found, [*(unquoted(problem.value) for problem in suspects), *expected.replace(",", "").split()])
-    return [problem if problem in harmless else strings.without_them(problem) for problem in problems]
+    mask = _masking_of(found, problems)
+
+    def masked(problem: Problem) -> Problem:
+        reason = mask(problem.reason)
+        expected = problem.expected if problem.expected_is_constant else mask(problem.expected)
+        is_unchanged = (reason, expected) == (problem.reason, problem.expected)
+        return problem if is_unchanged else evolve(problem, reason=reason, expected=expected)
+
+    return [problem if problem in harmless else masked(problem) for problem in problems]
 
 
 def _texts(problem: Problem) -> list[str]:
@@ -82,7 +87,7 @@ def _in_base64(text: bytes) -> Iterator[bytes]:
 def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[tuple[Path, str]]:
     """Yield the path and the text of each scalar that has a trace, and of the keys that have one, with an empty text."""
     folded = raw.lower()
-    traces = [trace for trace in traces if trace in folded and not _begins_only_keys(trace, folded)]
+    traces = [trace for trace in traces if trace in folded and not _is_only_in_names(trace, folded)]
     if not traces:
         return
     members: Iterable[tuple[str | int, bytes]] | None = None
@@ -100,41 +105,42 @@ def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[t
         yield from _scalars_with(traces, member, (*path, step))
 
 
-def _begins_only_keys(trace: bytes, folded: bytes) -> bool:
+def _is_only_in_names(trace: bytes, folded: bytes) -> bool:
+    """Return whether a word occurs only as the name of a field, as `name` may in each item of a long list."""
+    if trace.isalpha():
+        return folded.count(trace) == folded.count(b'"%b":' % trace)
     return trace.startswith(b'"') and all(map(_REST_OF_KEY.match, folded.split(trace)[1:]))
 
 
-class _Strings:
-    """The keys and scalars that were found in an object, and the words that its problems show anyway."""
+def _masking_of(found: Iterable[tuple[Path, str]], problems: Sequence[Problem]) -> Callable[[str], str]:
+    """Return a function that masks the hidden ones among some keys and scalars of an object with these problems."""
+    shown = {unquoted(problem.value) for problem in problems}
+    for problem in problems:
+        if problem.expected_is_constant:  # a gap in place of an allowed value would reveal that a password equals it
+            shown.update(problem.expected.replace(",", "").split())
+    hidden: set[str] = set()
+    notes: set[str] = set()  # hidden sentences that may be a copy of a reason
+    for path, text in found:
+        if not text and path and isinstance(key := path[-1], str):
+            (shown if may_quote_key(key) else hidden).add(key)
+        elif may_quote(text, path):
+            shown.add(text)
+        elif " " in text and path and (path[0] in {"status", "metadata"} or path[-1] == "description"):
+            notes.add(text)
+        else:
+            hidden.add(text)
+    if notes:
+        hidden.update(_other_than_copies(notes, problems))
+    return HiddenStrings(hidden, shown).mask if hidden else str
 
-    def __init__(self, found: Iterable[tuple[Path, str]], shown: Iterable[str]) -> None:
-        self._shown = set(shown)
-        hidden: set[str] = set()
-        self._notes: set[str] = set()  # hidden sentences that may be a copy of a reason
-        for path, text in found:
-            if not text and path and isinstance(key := path[-1], str):
-                (self._shown if may_quote_key(key) else hidden).add(key)
-            elif may_quote(text, path):
-                self._shown.add(text)
-            elif " " in text and path and (path[0] in {"status", "metadata"} or path[-1] == "description"):
-                self._notes.add(text)
-            else:
-                hidden.add(text)
-        self._hidden = HiddenStrings(hidden, self._shown) if hidden else None
 
-    def without_them(self, problem: Problem) -> Problem:
-        """Return a problem that repeats none of the hidden strings."""
-        reason = self._mask(problem.reason)
-        expected = problem.expected if problem.expected_is_constant else self._mask(problem.expected)
-        is_unchanged = (reason, expected) == (problem.reason, problem.expected)
-        return problem if is_unchanged else evolve(problem, reason=reason, expected=expected)
+def _other_than_copies(notes: Iterable[str], problems: Sequence[Problem]) -> Iterator[str]:
+    """Yield the notes that have neither a mask nor the first three words of a reason.
 
-    def _mask(self, reason: str) -> str:
-        if self._hidden:
-            reason = self._hidden.mask(reason)
-        if not self._notes:
-            return reason
-        # If an operator stores the reason, and that copy changed the next reason, then it would write for ever.
-        opening = _WORD.findall(reason)[:3]
-        others = [note for note in self._notes if MASK not in note and not all(word in note for word in opening)]
-        return HiddenStrings(others, self._shown).mask(reason)
+    If an operator stores a reason, and that copy changed the next reason, then the operator would write for ever.
+    """
+    openings = {tuple(_WORD.findall(problem.reason.lower())[:3]) for problem in problems}
+    for note in notes:
+        words = {"", *_WORD.findall(note.lower())}
+        if MASK not in note and not any(map(words.issuperset, openings)):
+            yield note

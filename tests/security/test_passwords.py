@@ -136,6 +136,14 @@ class QuotesARepr:
         raise ValueError(f"cannot use {self.password!r}")
 
 
+@dataclasses.dataclass
+class QuotesAUrl:
+    password: str = dataclasses.field(repr=False)
+
+    def __post_init__(self):
+        raise ValueError(f"cannot reach https://a.test/{self.password}")
+
+
 def raising(obj):
     raise ValueError(f"cannot use {obj['spec']}")
 
@@ -191,6 +199,7 @@ CASES = {
     "truncated in a reason": Case({"password": PASSWORD * 200}, holding(QuotesARepr), NO_REASON),
     "escaped in a reason": Case({"password": f"{PASSWORD}\\'\""}, holding(QuotesARepr), NO_REASON),
     "partly masked in a reason": Case({"password": f"pa:ss@{PASSWORD}"}, holding(QuotesARepr), NO_REASON),
+    "partly masked in a URL": Case({"password": f"Xk29fjq8Lm {PASSWORD}"}, holding(QuotesAUrl), NO_REASON),
     "decoded in a reason": Case(
         {"password": base64.b64encode(PASSWORD.encode()).decode()}, holding(QuotesItsBytes), NO_REASON
     ),

@@ -220,6 +220,14 @@ def test_stored_reason_does_not_change_the_next(place, copy, reason):
     assert problems_of(content, check) == [first]
 
 
+@pytest.mark.parametrize("stored", [slice(1), slice(2)], ids=["first", "both"])
+def test_stored_reasons_do_not_mask_each_other(stored):
+    """When an operator stores similar reasons of two fields, even capitalized, the next reasons should be the same."""
+    problems = [Problem(("spec", name), "1", f"{name} is not listed in 'spec.backends'") for name in ("web", "api")]
+    status = {"errors": [problem.reason.capitalize() for problem in problems[stored]]}
+    assert problems_of({"spec": {}, "status": status}, lambda _: problems) == problems
+
+
 async def test_log_advises_an_editor_for_a_hidden_key():
     """When the key of an invalid field is a webhook's URL, the log should mask it, and end with `kubectl edit`."""
     outlet = Outlet()

@@ -65,9 +65,10 @@ def without_sensitive_values(message: str) -> str:
 
 # ---------------------------------------------------------------------- strings and keys
 
-# A rejected string or number, and the string on which one of Go's parsers has failed.
+# A rejected string or number, and the string on which one of Go's parsers has failed. If the response was cut
+# off, the closing quote is missing.
 _REJECTED = re.compile(
-    rf"(?:: \w+ value:|: Not found:|\bparsing time|\bparse|\binvalid port) (?P<value>{_STRING}|-?\d[\d.e+-]*+(?=[:,\]]|$))",
+    rf"(?:: \w+ value:|: Not found:|\bparsing time|\bparse|\binvalid port) (?P<value>{_STRING}?|-?\d[\d.e+-]*+(?=[:,\]]|$))",
     re.DOTALL,
 )
 # The closing quote begins the next match, so that a stray quote does not invert all later strings.

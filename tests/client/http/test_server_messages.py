@@ -53,6 +53,7 @@ def test_rejection_keeps_only_its_explanation(name, secret):
             "a.token: Invalid value: *** (5 characters): a.token is short",
         ),
         ('invalid port ":hunter" after host', "invalid port *** (7 characters) after host"),
+        ('a: Invalid value: "password: hunter', "a: Invalid value: *** (17 characters)"),
         (f"spec.urls.{SECRET}: Required value", "spec.urls.***: Required value"),
         (f'unknown field "spec.{SECRET}"', 'unknown field "spec.***"'),
         (
