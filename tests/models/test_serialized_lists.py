@@ -121,6 +121,17 @@ def test_secrets_stay_in_place_if_no_serializer_can_reorder_their_list(hint, key
     assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["p0", "p1"]
 
 
+def test_secrets_stay_in_place_if_a_serializer_only_rewrites_their_items():
+    """When a serializer for JSON mode renames each item and keeps their order, each should keep its own secret."""
+    item = make("pydantic", "Item", name=(str, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    prefixed = lambda items: [{"name": f"x-{one.name}", "password": one.password} for one in items]
+    cls = make(
+        "pydantic", items=(Annotated[list[item], pydantic.PlainSerializer(prefixed, when_used="json")], REQUIRED)
+    )
+    instance = cls(items=[item(name=name, password=f"p{name}") for name in "ab"])
+    assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["pa", "pb"]
+
+
 def test_nested_dataclass_may_rely_on_its_parents_config():
     """When a dataclass has a type that only its parent model allows, it should be written without a schema of its own."""
 

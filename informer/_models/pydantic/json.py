@@ -140,7 +140,9 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        return [*map(reveal, _sources([*value], written, _unchanged) if _may_reorder(cls) else value, written)]
+        sources = _sources([*value], written, _unchanged) if _may_reorder(cls) else value
+        is_rewritten = any(source is None for source in sources)  # then only its position identifies an item
+        return [*map(reveal, value if is_rewritten else sources, written)]
     if is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
@@ -158,8 +160,8 @@ def _sources(items: Sequence[Any], written: list[Any], write: _Write) -> Sequenc
 
     Each item is serialized again in a list of its own, which shows its form even if the serializer also rewrites it.
     """
-    if len(items) == len(written) and not any(isinstance(one, dict | list) for one in written):
-        return items
+    if not any(isinstance(one, dict | list) for one in written):
+        return items if len(items) == len(written) else [None] * len(written)
     forms = [*items]
     for n, item in enumerate(items):
         with suppress(Exception):  # a serializer may reject a list of one item, or add to it
