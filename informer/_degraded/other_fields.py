@@ -20,7 +20,7 @@ from attrs import evolve
 from informer._codec import fields
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
 from informer._core.problems import Path, Problem
-from informer._core.quoting import MASK, may_quote, may_quote_key, unquoted
+from informer._core.quoting import MASK, may_quote, may_quote_key, random_words, unquoted
 
 # These copy the rest of the object, and would make each of its values a part of a hidden string.
 _COPIES = frozenset({"managedFields", "kubectl.kubernetes.io/last-applied-configuration"})
@@ -74,6 +74,8 @@ def _traces(reason: str, value: str) -> Collection[bytes]:
         # An ordinary word is hidden if it is the value of a field such as `password`.
         if len(word[1] or "") >= MIN_CHARACTERS and word[0] not in value and word[0].encode() not in traces:
             traces.add((f'"{word[0]}' if word[0].isalpha() else word[0]).encode())
+        elif reason.startswith(tuple("_-.@"), word.end()):  # as in `my_pass`
+            traces.add(f'"{reason[word.start() :][:MIN_CHARACTERS]}'.encode())
     return {trace.lower() for trace in traces}
 
 
@@ -119,13 +121,13 @@ def _masking_of(found: Iterable[tuple[Path, str]], problems: Sequence[Problem]) 
         if problem.expected_is_constant:  # a gap in place of an allowed value would reveal that a password equals it
             shown.update(problem.expected.replace(",", "").split())
     hidden: set[str] = set()
-    notes: set[str] = set()  # hidden sentences that may be a copy of a reason
+    notes: set[str] = set()  # hidden strings that may be a copy of a reason
     for path, text in found:
         if not text and path and isinstance(key := path[-1], str):
             (shown if may_quote_key(key) else hidden).add(key)
         elif may_quote(text, path):
             shown.add(text)
-        elif " " in text and path and (path[0] in {"status", "metadata"} or path[-1] == "description"):
+        elif path and (path[0] in {"status", "metadata"} or path[-1] == "description"):
             notes.add(text)
         else:
             hidden.add(text)
@@ -135,12 +137,16 @@ def _masking_of(found: Iterable[tuple[Path, str]], problems: Sequence[Problem]) 
 
 
 def _other_than_copies(notes: Iterable[str], problems: Sequence[Problem]) -> Iterator[str]:
-    """Yield the notes that have neither a mask nor the first three words of a reason.
+    """Yield the notes that are no copy of a reason, which would have a mask or the first three words of that reason.
 
     If an operator stores a reason, and that copy changed the next reason, then the operator would write for ever.
     """
-    openings = {tuple(_WORD.findall(problem.reason.lower())[:3]) for problem in problems}
+    reasons = {problem.reason for problem in problems}
+    openings = {tuple(_WORD.findall(reason.lower())[:3]) for reason in reasons}
     for note in notes:
-        words = {"", *_WORD.findall(note.lower())}
-        if MASK not in note and not any(map(words.issuperset, openings)):
+        if MASK in note or note in reasons:
+            continue
+        # In `f"{hook} is not allowed"`, the first words are the note's own.
+        is_quoted = any(note in reason for reason in reasons) and ("://" in note or random_words(note))
+        if is_quoted or not any(map({"", *_WORD.findall(note.lower())}.issuperset, openings)):
             yield note

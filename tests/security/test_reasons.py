@@ -95,10 +95,20 @@ def test_hidden_string_is_found_anywhere_in_the_object(content):
     assert shown("cannot use 'hunter'", **content) == "cannot use '***'"
 
 
+@pytest.mark.parametrize("password", ["hunter", "my_pass", "db.pass", "let-me-in", "a1-b2", "482917"])
+def test_plain_password_is_masked_without_quotes_too(password):
+    """When a reason repeats a short password from a field of that name, without quotes, it should be masked."""
+    assert shown(f"cannot log in with {password}", {"password": password}) == "cannot log in with ***"
+
+
 def test_sentence_in_an_annotation_is_hidden_too():
     """When a reason quotes the token of a header in an annotation, it should be masked."""
     metadata = {"name": "a", "annotations": {"auth": f"Bearer {TOKEN}"}}
     assert shown(f"the token {TOKEN} has expired", {}, metadata=metadata) == "the token *** has expired"
+    assert (
+        shown(f"{URL} is down", {}, status={"hook": URL}).removeprefix("https://hooks.example.test/") == "*** is down"
+    )
+    assert shown(f"Bearer {TOKEN} has expired", {}, metadata=metadata) == "*** has expired"
     assert shown(f"KeyError: 'Bearer {TOKEN}'", {}, metadata=metadata) == "KeyError: '***'"
 
 
@@ -207,7 +217,9 @@ def test_librarys_reason_quotes_nothing(check):
 
 @pytest.mark.parametrize("place", ["status", "annotation"])
 @pytest.mark.parametrize("copy", [lambda one: one.reason, str, lambda one: str(one)[:70]], ids=["reason", "all", "cut"])
-@pytest.mark.parametrize("reason", ["the name must match [a-z]{1,5}, not 'x'", f"cannot reach {URL} with x509v3ext"])
+@pytest.mark.parametrize(
+    "reason", ["E1234:replicas", "the name must match [a-z]{1,5}, not 'x'", f"cannot reach {URL} with x509v3ext"]
+)
 def test_stored_reason_does_not_change_the_next(place, copy, reason):
     """When an operator stores a reason in the object, the next reason should be the same, so that its writes end."""
     check = lambda _: [Problem(("spec", "port"), "80", reason)]
