@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import lru_cache
 
@@ -30,7 +31,7 @@ _WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|%[0-9A-F]{2}|([A-Za-z
 _REST_OF_KEY = re.compile(rb'[^"]*"\s*:')
 
 
-def without_other_fields(problems: Sequence[Problem], raw: bytes, harmless: Collection[Problem]) -> Sequence[Problem]:
+def without_other_fields(problems: Sequence[Problem], raw: bytes, harmless: AbstractSet[Problem]) -> Sequence[Problem]:
     """Mask what the problems repeat of those strings and keys in the object `raw` that may not be quoted.
 
     The problems in `harmless` cannot quote another field, and are left as they are.

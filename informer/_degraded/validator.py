@@ -100,7 +100,7 @@ class Validator:
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         if not problems:
             return value, problems
-        return value, without_other_fields(_bounded(self._without_passwords(problems, obj)), obj.raw, harmless)
+        return value, without_other_fields(_bounded(self._without_passwords(problems, obj)), obj.raw, set(harmless))
 
     def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""

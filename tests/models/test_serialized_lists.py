@@ -9,9 +9,9 @@ import pytest
 from informer._models.pydantic.json import dump
 from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
-from tests.models.test_pydantic_json import patched
 
 pydantic = pytest.importorskip("pydantic")
+patched = pytest.importorskip("tests.models.test_pydantic_json").patched  # it needs pydantic too
 TypedDict = pytest.importorskip("typing_extensions").TypedDict
 
 
