@@ -116,6 +116,18 @@ async def test_item_that_is_moved_to_a_list_with_the_same_schema(server, others,
     assert spec == {"all_hosts": [{"host": "a", "rules": []}, *moved]}
 
 
+async def test_copy_in_a_list_with_the_same_schema(server):
+    """When a copy of an item is put into another parent's list, it should be a new item, as a copied instance is."""
+
+    def change(spec):
+        spec.hosts[1]["rules"].append(dict(spec.hosts[0]["rules"][0]))
+
+    first = {"host": "a", "rules": [FIRST]}
+    stored = {"hosts": [first, {"host": "b", "rules": [SECOND]}]}
+    spec = await edited(server, make("attrs", hosts=(list[Host], REQUIRED)), stored, change)
+    assert spec == {"hosts": [first, {"host": "b", "rules": [SECOND, {"port": 1}]}]}
+
+
 async def test_item_inside_a_changed_copy(server):
     """When an item's list belongs to a copied instance that has no undeclared fields, the item should be recognized."""
     group = make("attrs", "Group", size=(int, 0), rules=(list[Rule], REQUIRED))
