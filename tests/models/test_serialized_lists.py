@@ -132,6 +132,47 @@ def test_secrets_stay_in_place_if_a_serializer_only_rewrites_their_items():
     assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["pa", "pb"]
 
 
+def test_secrets_stay_in_place_if_only_another_list_has_a_serializer():
+    """When JSON mode gives each item its neighbour's number, and another list is sorted, each should keep its secret."""
+    number = Annotated[int, pydantic.PlainSerializer(lambda n: n + 1, when_used="json")]
+    item = make("pydantic", "Item", number=(number, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    tags = Annotated[list[str], pydantic.PlainSerializer(lambda tags: tags[::-1])]
+    cls = make("pydantic", items=(list[item], REQUIRED), tags=(tags, REQUIRED))
+    instance = cls(items=[item(number=n, password=f"p{n}") for n in range(3)], tags=[])
+    written = dump(instance, exclude_none=False, is_read=False)["items"]
+    assert [one["password"] for one in written] == ["p0", "p1", "p2"]
+
+
+async def test_item_that_a_serializer_names_by_its_position(server):
+    """When a serializer names an item after its index, that item's bytes should be encoded like those of any other."""
+    step = make("pydantic", "Step", name=(str, ""), ca=(bytes, REQUIRED))
+    named = lambda steps, write: [one | {"name": one["name"] or f"step-{n}"} for n, one in enumerate(write(steps))]
+    cls = make("pydantic", steps=(Annotated[list[step], pydantic.WrapSerializer(named)], REQUIRED))
+    stored = await patched(server, cls(steps=[step(name="first", ca=b"cert"), step(ca=b"cert")]))
+    assert stored["steps"] == [{"name": "first", "ca": "Y2VydA=="}, {"name": "step-1", "ca": "Y2VydA=="}]
+
+
+@pytest.mark.parametrize("rule", ["BaseModel"], indirect=True)
+async def test_item_that_a_serializer_adds_in_place_of_another(edit):
+    """When a serializer drops one item and adds another, the new one should not get the other's undeclared fields."""
+
+    def serializer(rules):
+        kept = [one for one in rules if dict(one)["host"] != "Y"]
+        return [*kept, {"host": "n"}] if kept and len(kept) < len(rules) else kept
+
+    assert await edit(serializer, lambda rules: rename(rules[0], "Y")) == "cC zZ n"
+
+
+def test_serializer_that_keeps_the_order_is_not_called_for_each_item():
+    """When a serializer keeps the order of a long list, it should be called only a few times."""
+    calls = []
+    item = make("pydantic", "Item", host=(str, REQUIRED))
+    counted = pydantic.PlainSerializer(lambda items: calls.append(items) or items)
+    cls = make("pydantic", items=(Annotated[list[item], counted], REQUIRED))
+    dump(cls(items=[item(host=f"h{n}") for n in range(100)]), exclude_none=False, is_read=False)
+    assert len(calls) <= 3
+
+
 def test_nested_dataclass_may_rely_on_its_parents_config():
     """When a dataclass has a type that only its parent model allows, it should be written without a schema of its own."""
 

@@ -5,7 +5,7 @@
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
 
-A custom serializer may reorder or filter a list, so steps 2 and 3 pair its items by their content (`_sources`).
+A custom serializer may reorder or filter a list, so steps 2 and 3 pair its items by their content (`item_order`).
 """
 
 from __future__ import annotations
@@ -13,31 +13,27 @@ from __future__ import annotations
 import copy
 import json
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import datetime, timedelta
 from enum import Enum
 from functools import lru_cache, partial
-from importlib import import_module
 from pathlib import PurePath
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from attrs import frozen
 
 from informer._models.duration import Duration
 from informer._models.encoded import EncodedDict, EncodedInstance
-from informer._models.list_items import pair_items
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.pydantic.item_order import Write, in_written_order, sources
 from informer._models.pydantic.schemas import PydanticField
 from informer._models.pydantic.types import OWN_TYPE
 
 _MASK = "**********"
 _MAY_HOLD_A_LIST = frozenset({"any", "definition-ref", "list", "tuple"})  # types of core schemas
-
-_Write: TypeAlias = Callable[[Any], Any]
-"""Serializes a value as if it were at a certain position of an instance."""
 
 
 class UnreadableByGo(NamedTuple):
@@ -140,9 +136,7 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        sources = _sources([*value], written, _unchanged) if _may_reorder(cls) else value
-        is_rewritten = any(source is None for source in sources)  # then only its position identifies an item
-        return [*map(reveal, value if is_rewritten else sources, written)]
+        return [*map(reveal, in_written_order([*value], written) if _may_reorder(cls) else value, written)]
     if is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
@@ -153,24 +147,6 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
             f"{cls.__name__} serializes a secret as asterisks. To fix it, make its serializer call get_secret_value()"
         )
     return written
-
-
-def _sources(items: Sequence[Any], written: list[Any], write: _Write) -> Sequence[Any]:
-    """Return the item from which each written item was serialized, or None if there is no such item.
-
-    Each item is serialized again in a list of its own, which shows its form even if the serializer also rewrites it.
-    """
-    if not any(isinstance(one, dict | list) for one in written):
-        return items if len(items) == len(written) else [None] * len(written)
-    forms = [*items]
-    for n, item in enumerate(items):
-        with suppress(Exception):  # a serializer may reject a list of one item, or add to it
-            (forms[n],) = write([item]) or [None]
-    if forms == written:
-        return items
-    as_json = partial(import_module("pydantic_core").to_jsonable_python, by_alias=True, bytes_mode="hex", fallback=str)
-    pairs = pair_items(as_json(written), as_json(forms))
-    return [items[pairs[n]] if n in pairs else None for n in range(len(written))]
 
 
 def _cannot_hold_secret(value: Any) -> bool:
@@ -204,7 +180,7 @@ class _Annotator:
     exclude_none: bool
     is_read: bool
 
-    def annotate(self, value: Any, written: Any, write: _Write | None) -> Any:
+    def annotate(self, value: Any, written: Any, write: Write | None) -> Any:
         """Return the annotated JSON of a value. `write` is None unless a custom serializer may reorder a list."""
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
             return self.annotate(value.root, written, write and partial(self._write, value, "root", None))
@@ -229,7 +205,7 @@ class _Annotator:
                 return [self.annotate(item, one, None) for item, one in zip(value, written, strict=True)]
             case Sequence(), list() if write and not isinstance(value, str | bytes):
                 annotate = partial(self.annotate, write=lambda item: write([item])[0])
-                return [*map(annotate, _sources(value, written, write), written)]
+                return [*map(annotate, sources(value, written, write), written)]
             case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
                 return UnreadableByGo(written) if self.is_read and not isinstance(value, Duration) else value
             case datetime(), str() if value.utcoffset() is None and written == value.isoformat():
@@ -249,7 +225,7 @@ class _Annotator:
         serialize = partial(_serialize, changed, exclude_none=self.exclude_none, is_read=self.is_read)
         return serialize() if key is None else serialize(include={name})[key]
 
-    def _annotate_instance(self, instance: Any, written: dict[str, Any], write: _Write | None) -> dict[str, Any]:
+    def _annotate_instance(self, instance: Any, written: dict[str, Any], write: Write | None) -> dict[str, Any]:
         cls: Any = type(instance)
         classes = self.classes
         if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or the value of an `Any` field
@@ -280,7 +256,7 @@ def _unchanged(value: Any) -> Any:
     return value
 
 
-def _write_entry(write_map: _Write, key: str, value: Any) -> Any:
+def _write_entry(write_map: Write, key: str, value: Any) -> Any:
     return write_map({key: value})[key]
 
 

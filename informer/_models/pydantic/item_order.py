@@ -1,0 +1,78 @@
+"""Find the item from which each item of a written list came, although a custom serializer may have reordered the list."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from importlib import import_module
+from typing import Any, TypeAlias
+
+from informer._codec.json_equality import canonical_json
+from informer._models.list_items import pair_items
+
+Write: TypeAlias = Callable[[Any], Any]
+"""Serializes a value as if it were at a certain position of an instance."""
+
+
+def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[Any]:
+    """Return the item from which each written item was serialized, or None if there is no such item.
+
+    Each item is serialized again in a list of its own, which shows its form even if the serializer also rewrites it.
+    """
+    if _has_only_scalars(written):
+        return items if len(items) == len(written) else [None] * len(written)
+    if _keeps_the_order(items, written, write):
+        return items
+    forms = [*items]
+    for n, item in enumerate(items):
+        with suppress(Exception):  # a serializer may reject a list of one item, or add to it
+            (forms[n],) = write([item]) or [None]
+    kept = [n for n, form in enumerate(forms) if form is not None] if len(items) == len(written) else []
+    return _paired(items, len(written), pair_items(_as_json(written), _as_json(forms)), kept)
+
+
+def in_written_order(dumped: Sequence[Any], written: list[Any]) -> Sequence[Any]:
+    """Return the items of a list from Python mode in the order that the same list has in JSON mode."""
+    if _has_only_scalars(written):
+        return dumped
+    pairs = pair_items(*_without_rewritten_fields(_as_json(written), _as_json(dumped)))
+    return _paired(dumped, len(written), pairs, range(len(dumped)))
+
+
+def _paired(items: Sequence[Any], length: int, pairs: dict[int, int], by_order: Iterable[int]) -> list[Any]:
+    """Return the item for each written index. Where `pairs` has none, take the next unpaired index of `by_order`."""
+    taken = {*pairs.values()}
+    others = (items[m] for m in by_order if m not in taken)
+    return [items[pairs[n]] if n in pairs else next(others, None) for n in range(length)]
+
+
+def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> bool:
+    """Return whether the first item is written first, and moving it to the end moves its JSON there too."""
+    with suppress(Exception):  # a serializer may reject these lists
+        if len(items) == len(written) and write([items[0]]) == written[:1]:
+            return bool(write([*items[1:], items[0]]) == [*written[1:], written[0]])
+    return False
+
+
+def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any]]:
+    """Return two lists of objects with only those fields that have the same values in both, in any order.
+
+    A number that JSON mode has raised by one would otherwise pair an item with its neighbour.
+    """
+    if not all(isinstance(item, dict) for item in (*one, *other)):
+        return [one, other]
+
+    def values(items: list[Any]) -> Counter[tuple[str, bytes]]:
+        return Counter((key, canonical_json(value)) for item in items for key, value in item.items())
+
+    rewritten = {key for (key, _), _count in values(one).items() ^ values(other).items()}
+    return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
+
+
+def _has_only_scalars(written: list[Any]) -> bool:
+    return not any(isinstance(one, dict | list) for one in written)
+
+
+def _as_json(items: Sequence[Any]) -> list[Any]:
+    return [*import_module("pydantic_core").to_jsonable_python(items, by_alias=True, bytes_mode="hex", fallback=str)]
