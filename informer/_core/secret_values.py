@@ -16,6 +16,8 @@ _HEAD_CHARACTERS = 8
 _MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
 # Such a mask may have replaced one end of a secret such as `pa:ss@word` or `mykey=x`, and left the other.
 _MASKED_BY_A_PATTERN = re.compile(r"\*\*\*@|[=/?]\*\*\*")
+# If a secret begins with the problem's own value, then only its remainder follows the mask of that value.
+_AFTER_A_MASK = re.compile(rf"\*\*\*(?=(.{{{_MIN_CHARACTERS}}}))")
 _QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
@@ -29,24 +31,26 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
         secrets: The path and the JSON value of each secret field of that object.
     """
     paths = set()
-    heads = set()
+    texts: set[str] = set()
     for path, value in secrets:
         paths.add(masked_path(path))
-        for text in _strings(value):
-            heads.update(_heads(text.strip()))
+        texts.update(map(str.strip, _strings(value)))
+    heads = {head for text in texts for head in _heads(text)}
 
     def hidden(problem: Problem) -> Problem:
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, heads):
+        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, texts, heads):
             return concealed(problem, problem.value, _QUOTES_A_SECRET)
         return problem
 
     return [*map(hidden, problems)]
 
 
-def _may_quote(reason: str, heads: set[str]) -> bool:
+def _may_quote(reason: str, secrets: set[str], heads: set[str]) -> bool:
+    if any(rest in secret for rest in _AFTER_A_MASK.findall(reason) for secret in secrets):
+        return True
     return _MASKED_BY_A_PATTERN.search(reason) is not None or not heads.isdisjoint(_substrings(reason))
 
 

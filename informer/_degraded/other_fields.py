@@ -4,24 +4,26 @@ Judging every string of an object would cost many times as much as the rest of a
 
 1. `_traces` derives from a reason what the JSON must contain if the reason repeats one of its strings.
 2. `_scalars_with` descends only into those parts of the undecoded JSON that have such a trace. Usually none has.
-3. `_masking_of` sorts what was found there by whether it may be quoted, and the rest is masked.
+3. `_sorted` divides what was found there by whether it may be quoted. The rest is masked, except for `stored_copies`.
 """
 
 from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import lru_cache
+from typing import NamedTuple
 
 from attrs import evolve
 
 from informer._codec import fields
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
 from informer._core.problems import Path, Problem
-from informer._core.quoting import MASK, may_quote, may_quote_key, random_words, unquoted
+from informer._core.quoting import may_quote, may_quote_key, unquoted
+from informer._degraded import stored_copies
 
 # These copy the rest of the object, and would make each of its values a part of a hidden string.
 _COPIES = frozenset({"managedFields", "kubectl.kubernetes.io/last-applied-configuration"})
@@ -31,25 +33,33 @@ _WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|%[0-9A-F]{2}|([A-Za-z
 _REST_OF_KEY = re.compile(rb'[^"]*"\s*:')
 
 
-def without_other_fields(problems: Sequence[Problem], raw: bytes, harmless: AbstractSet[Problem]) -> Sequence[Problem]:
+def without_other_fields(
+    problems: Sequence[Problem],
+    raw: bytes,
+    harmless: AbstractSet[Problem],
+    validate: Callable[[bytes], Iterable[Problem]],
+) -> Sequence[Problem]:
     """Mask what the problems repeat of those strings and keys in the object `raw` that may not be quoted.
 
-    The problems in `harmless` cannot quote another field, and are left as they are.
+    Args:
+        problems: The problems of the object.
+        raw: The JSON of the object.
+        harmless: The problems that cannot quote another field. They are left as they are.
+        validate: Returns the problems of a changed copy of the object.
     """
     suspects = [problem for problem in problems if problem not in harmless]
-    traces = {trace for problem in suspects for text in _texts(problem) for trace in _traces(text, problem.value)}
+    traces = {trace for one in suspects for text in _texts(one) for trace in _traces(text, one.value)}
     found = [*_scalars_with(traces, raw, ())] if traces else []
     if not found:
         return problems
-    mask = _masking_of(found, problems)
-
-    def masked(problem: Problem) -> Problem:
-        reason = mask(problem.reason)
-        expected = problem.expected if problem.expected_is_constant else mask(problem.expected)
-        is_unchanged = (reason, expected) == (problem.reason, problem.expected)
-        return problem if is_unchanged else evolve(problem, reason=reason, expected=expected)
-
-    return [problem if problem in harmless else masked(problem) for problem in problems]
+    shown, hidden, doubtful = _sorted(found, problems)
+    masked = _masked(suspects, hidden.union(doubtful.values()), shown)
+    if doubtful:
+        certain = _masked(suspects, hidden, shown)
+        if in_doubt := [problem for problem in suspects if masked[problem] != certain[problem]]:
+            quoted = doubtful.keys() - stored_copies.not_quoted({*doubtful}, in_doubt, raw, validate)
+            masked = _masked(suspects, hidden.union(doubtful[literal] for literal in quoted), shown)
+    return [masked.get(problem, problem) for problem in problems]
 
 
 def _texts(problem: Problem) -> list[str]:
@@ -87,8 +97,8 @@ def _in_base64(text: bytes) -> Iterator[bytes]:
             yield base64.b64encode(part)
 
 
-def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[tuple[Path, str]]:
-    """Yield the path and the text of each scalar that has a trace, and of the keys that have one, with an empty text."""
+def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield the path and the JSON of each scalar that has a trace, and of the keys that have one, with empty JSON."""
     folded = raw.lower()
     traces = [trace for trace in traces if trace in folded and not _is_only_in_names(trace, folded)]
     if not traces:
@@ -98,13 +108,13 @@ def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[t
         with suppress(ValueError):
             members = fields.object_members(raw).items() if raw[:1] == b"{" else enumerate(fields.list_elements(raw))
     if members is None:  # JSON that is not split counts as one string, and is therefore hidden
-        yield path, unquoted(raw.decode(errors="replace"))
+        yield path, raw
         return
     for step, member in members:
         if step in _COPIES:
             continue
         if isinstance(step, str):
-            yield (*path, step), ""
+            yield (*path, step), b""
         yield from _scalars_with(traces, member, (*path, step))
 
 
@@ -115,39 +125,41 @@ def _is_only_in_names(trace: bytes, folded: bytes) -> bool:
     return trace.startswith(b'"') and all(map(_REST_OF_KEY.match, folded.split(trace)[1:]))
 
 
-def _masking_of(found: Iterable[tuple[Path, str]], problems: Sequence[Problem]) -> Callable[[str], str]:
-    """Return a function that masks the hidden ones among some keys and scalars of an object with these problems."""
-    shown = {unquoted(problem.value) for problem in problems}
+class _Strings(NamedTuple):
+    """The keys and scalars of an object, by whether a reason may repeat them."""
+
+    shown: set[str]
+    hidden: set[str]
+    doubtful: dict[bytes, str]
+    """These are hidden too, unless they are copies of a reason. The keys are their JSON."""
+
+
+def _sorted(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]) -> _Strings:
+    strings = _Strings({unquoted(problem.value) for problem in problems}, set(), {})
     for problem in problems:
         if problem.expected_is_constant:  # a gap in place of an allowed value would reveal that a password equals it
-            shown.update(problem.expected.replace(",", "").split())
-    hidden: set[str] = set()
-    notes: set[str] = set()  # hidden strings that may be a copy of a reason
-    for path, text in found:
-        if not text and path and isinstance(key := path[-1], str):
-            (shown if may_quote_key(key) else hidden).add(key)
+            strings.shown.update(problem.expected.replace(",", "").split())
+    for path, literal in found:
+        text = unquoted(literal.decode(errors="replace"))
+        if not literal and path and isinstance(key := path[-1], str):
+            (strings.shown if may_quote_key(key) else strings.hidden).add(key)
         elif may_quote(text, path):
-            shown.add(text)
-        elif path and (path[0] in {"status", "metadata"} or path[-1] == "description"):
-            notes.add(text)
+            strings.shown.add(text)
+        elif stored_copies.may_be_copy(path):
+            strings.doubtful[literal] = text
         else:
-            hidden.add(text)
-    if notes:
-        hidden.update(_other_than_copies(notes, problems))
-    return HiddenStrings(hidden, shown).mask if hidden else str
+            strings.hidden.add(text)
+    return strings
 
 
-def _other_than_copies(notes: Iterable[str], problems: Sequence[Problem]) -> Iterator[str]:
-    """Yield the notes that are no copy of a reason, which would have a mask or the first three words of that reason.
+def _masked(problems: Sequence[Problem], hidden: Collection[str], shown: Container[str]) -> dict[Problem, Problem]:
+    """Return the masked form of each problem."""
+    mask: Callable[[str], str] = HiddenStrings(hidden, shown).mask if hidden else str
 
-    If an operator stores a reason, and that copy changed the next reason, then the operator would write for ever.
-    """
-    reasons = {problem.reason for problem in problems}
-    openings = {tuple(_WORD.findall(reason.lower())[:3]) for reason in reasons}
-    for note in notes:
-        if MASK in note or note in reasons:
-            continue
-        # In `f"{hook} is not allowed"`, the first words are the note's own.
-        is_quoted = any(note in reason for reason in reasons) and ("://" in note or random_words(note))
-        if is_quoted or not any(map({"", *_WORD.findall(note.lower())}.issuperset, openings)):
-            yield note
+    def masked(problem: Problem) -> Problem:
+        reason = mask(problem.reason)
+        expected = problem.expected if problem.expected_is_constant else mask(problem.expected)
+        is_unchanged = (reason, expected) == (problem.reason, problem.expected)
+        return problem if is_unchanged else evolve(problem, reason=reason, expected=expected)
+
+    return {problem: masked(problem) for problem in problems}

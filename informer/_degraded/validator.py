@@ -63,6 +63,16 @@ class Validator:
                 `Exception`.
             TypeError: `decode` returned a coroutine.
         """
+        value, problems, harmless = self._validate(obj, self.refusals)
+        if not problems:
+            return value, problems
+        return value, without_other_fields(problems, obj.raw, set(harmless), partial(self._problems_of_copy, obj))
+
+    def _problems_of_copy(self, obj: KubeObject, raw: bytes) -> Sequence[Problem]:
+        return self._validate(_with_json(obj, raw), Counter())[1]
+
+    def _validate(self, obj: KubeObject, refusals: Counter[str]) -> tuple[object, Sequence[Problem], list[Problem]]:
+        """Return the decoded value, the problems, and those of them that cannot quote another field."""
         problems: list[Problem] = []
         harmless: list[Problem] = []
         decode = self.decode
@@ -72,7 +82,7 @@ class Validator:
                 problems += found
                 harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
                 name = "the check of known-bad keys" if isinstance(check, KnownBadKeys) else _name(check)
-                self.refusals[f"{name} refuses them"] += 1
+                refusals[f"{name} refuses them"] += 1
                 if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
                     decode = None
         if problems:
@@ -84,10 +94,10 @@ class Validator:
             except MemoryError:
                 raise
             except UnfitError as error:
-                self.refusals[f"model={error.model} refuses them"] += 1
+                refusals[f"model={error.model} refuses them"] += 1
                 _merge(problems, error.problems)
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
-                self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
+                refusals[f"decode={_name(self.decode)} refuses them"] += 1
                 _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj)))
                 if secrets := secret_fields.of_decoder(error):
                     problems = secrets.hide(problems, obj.raw)
@@ -96,11 +106,9 @@ class Validator:
                     value.close()
                     raise TypeError(f"decode returned a coroutine for {obj.key}: it must be a plain function")
                 if value is None:  # probably a missing `return`; caching None would break every handler
-                    self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
+                    refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
-        if not problems:
-            return value, problems
-        return value, without_other_fields(_bounded(self._without_passwords(problems, obj)), obj.raw, set(harmless))
+        return value, problems and _bounded(self._without_passwords(problems, obj)), harmless
 
     def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
@@ -124,7 +132,11 @@ def _quotes_no_other_field(check: Check, problem: Problem) -> bool:
 
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
-    return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
+    return decode(_with_json(obj, raw))
+
+
+def _with_json(obj: KubeObject, raw: bytes) -> KubeObject:
+    return KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version)
 
 
 def _can_be_compiled(step: str | None) -> bool:

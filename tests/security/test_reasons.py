@@ -85,10 +85,9 @@ def test_repeated_string_or_part_is_masked(field, value, reason, masked):
         {"spec": {"login": {"password": "hunter"}}},
         {"spec": {"passwords": {"admin": "hunter"}}},
         {"spec": {"urls": {"db://me:hunter/x": 1}}},
-        {"spec": {}, "status": {"url": "db://me:hunter/x"}},
         {"spec": json.loads('{"a":' * 50 + '{"password":"hunter"}' + "}" * 50)},
     ],
-    ids=["secret field", "map of passwords", "key", "status", "deeply nested"],
+    ids=["secret field", "map of passwords", "key", "deeply nested"],
 )
 def test_hidden_string_is_found_anywhere_in_the_object(content):
     """When a reason quotes a hidden string from any part of the object, it should be masked."""
@@ -101,15 +100,62 @@ def test_plain_password_is_masked_without_quotes_too(password):
     assert shown(f"cannot log in with {password}", {"password": password}) == "cannot log in with ***"
 
 
-def test_sentence_in_an_annotation_is_hidden_too():
-    """When a reason quotes the token of a header in an annotation, it should be masked."""
-    metadata = {"name": "a", "annotations": {"auth": f"Bearer {TOKEN}"}}
-    assert shown(f"the token {TOKEN} has expired", {}, metadata=metadata) == "the token *** has expired"
-    assert (
-        shown(f"{URL} is down", {}, status={"hook": URL}).removeprefix("https://hooks.example.test/") == "*** is down"
-    )
-    assert shown(f"Bearer {TOKEN} has expired", {}, metadata=metadata) == "*** has expired"
-    assert shown(f"KeyError: 'Bearer {TOKEN}'", {}, metadata=metadata) == "KeyError: '***'"
+def noting(place, **notes):
+    """Return an object's content with some strings in its status or its annotations, and a function that reads one."""
+    if place == "status":
+        return {"status": notes}, lambda obj, name: obj["status"][name]
+    return {"metadata": {"name": "a", "annotations": notes}}, lambda obj, name: obj["metadata"]["annotations"][name]
+
+
+@pytest.mark.parametrize("place", ["status", "annotation"])
+@pytest.mark.parametrize(
+    ("note", "reason", "masked"),
+    [
+        (URL, lambda url: f"{url} is down", "*** is down"),
+        ("db://me:hunter/x", lambda url: f"cannot use {url[8:14]!r}", "cannot use '***'"),
+        (f"Bearer {TOKEN}", lambda header: f"the token {header[7:]} has expired", "the token *** has expired"),
+        (f"Bearer {TOKEN}", lambda header: f"{header} has expired", "*** has expired"),
+        (f"Bearer {TOKEN}", lambda header: f"KeyError: {header!r}", "KeyError: '***'"),
+        (f"Bearer {TOKEN}", str, "***"),
+        ("user: admin, password: hunter", lambda text: f"{text!r} is not JSON", "'***' is not JSON"),
+        (f"# the token\n{TOKEN}", lambda text: f"the token {text[-12:]} has expired", "the token *** has expired"),
+        (f"# *** keep ***\n{TOKEN}", lambda text: f"{text[-12:]} has expired", "*** has expired"),
+    ],
+)
+def test_string_in_the_status_or_an_annotation_is_hidden_too(place, note, reason, masked):
+    """When a reason quotes the status or an annotation, that should be masked, also once the reason is stored beside it."""
+    content, read = noting(place, note=note)
+    check = lambda obj: [Problem(("spec", "port"), "80", reason(read(obj, "note")))]
+    (first,) = problems_of(content, check)
+    assert first.reason.replace("https://hooks.example.test/", "") == masked
+    assert problems_of(noting(place, note=note, error=str(first))[0], check) == [first]
+
+
+def test_number_in_the_status_is_hidden_too():
+    """When a reason quotes a numeric password in the status, it should be masked."""
+    check = lambda obj: [Problem(("spec", "port"), "80", f"cannot log in with {obj['status']['password']}")]
+    assert problems_of({"status": {"password": 48291736}}, check)[0].reason == "cannot log in with ***"
+
+
+def test_one_quoted_string_among_many_stored_reasons():
+    """When a status has many copies of reasons and one quoted secret, only the secret should be masked."""
+
+    def check(obj):
+        reserved = [Problem(("spec", "ports", n), "80", f"the port of member {n} is reserved") for n in range(90)]
+        return [*reserved, Problem(("spec", "port"), "80", f"cannot use {obj['status']['auth']}")]
+
+    status = {"auth": f"Bearer {TOKEN}"}
+    first = problems_of({"status": status}, check)
+    assert first[-1].reason == "cannot use ***"
+    assert problems_of({"status": status | {"errors": [one.reason for one in first]}}, check) == first
+
+
+def test_trial_without_a_string_is_no_refusal():
+    """When an object is validated again without a stored reason, it should count as refused only once."""
+    reason = "the port is reserved for the ingress"
+    validator = Validator([lambda _: [Problem(("spec", "port"), "80", reason)]], None)
+    validator(KubeObject.parse(msgspec.json.encode({"metadata": {"name": "a"}, "status": {"error": reason}})))
+    assert validator.refusals.total() == 1
 
 
 def test_expected_value_and_rule_for_a_map_are_masked_too():
@@ -202,6 +248,21 @@ def test_declared_secret_does_not_erase_the_reason_of_a_hidden_value():
     assert problem.reason == "'host' must match regex '[a-z]+' ('***' doesn't)"
 
 
+@pytest.mark.parametrize("rest", ["/hunter", ":hunter", " hunter"])
+def test_declared_secret_that_begins_with_the_invalid_value(rest):
+    """When a reason quotes a declared secret that begins with the problem's own value, its remainder should not show."""
+
+    @attrs.frozen
+    class Spec:
+        login: str = attrs.field(repr=False)
+
+    base = "me@example.test"
+    problem = lambda: Problem(("spec", "base"), json.dumps(base), f"must not be a prefix of {base}{rest}")
+    model = make("attrs", "Hook", spec=(Spec, REQUIRED))
+    (found,) = problems_of({"spec": {"base": base, "login": base + rest}}, lambda _: [problem()], model=model)
+    assert "hunter" not in str(found)
+
+
 def test_part_that_a_parser_quotes_is_masked():
     """When `urlsplit` quotes a password as an invalid port, the reason should keep its file and line, but not that."""
     (problem,) = problems_of({"spec": {"url": "db://me:hunter/x@db"}}, lambda obj: urlsplit(obj["spec"]["url"]).port)
@@ -216,13 +277,29 @@ def test_librarys_reason_quotes_nothing(check):
 
 
 @pytest.mark.parametrize("place", ["status", "annotation"])
-@pytest.mark.parametrize("copy", [lambda one: one.reason, str, lambda one: str(one)[:70]], ids=["reason", "all", "cut"])
 @pytest.mark.parametrize(
-    "reason", ["E1234:replicas", "the name must match [a-z]{1,5}, not 'x'", f"cannot reach {URL} with x509v3ext"]
+    "copy",
+    [
+        pytest.param(str, id="all"),
+        pytest.param(lambda one: str(one)[:70], id="cut"),
+        pytest.param(lambda one: one.reason, id="reason"),
+        pytest.param(lambda one: one.reason[:60], id="beginning"),
+        pytest.param(lambda one: one.reason[-30:], id="end"),
+        pytest.param(lambda one: one.expected, id="expected"),
+    ],
+)
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "E1234:replicas",
+        "the name must match [a-z]{1,5}, not 'x'",
+        f"cannot reach {URL} with x509v3ext",
+        "the port is reserved, see https://wiki.example.test/ports for the ranges that each team may use",
+    ],
 )
 def test_stored_reason_does_not_change_the_next(place, copy, reason):
     """When an operator stores a reason in the object, the next reason should be the same, so that its writes end."""
-    check = lambda _: [Problem(("spec", "port"), "80", reason)]
+    check = lambda _: [Problem(("spec", "port"), "80", reason, "a port between 1024 and 65535")]
     content = {"spec": {"url": URL}}
     (first,) = problems_of(content, check)
     if place == "status":
