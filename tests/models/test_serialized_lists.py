@@ -163,11 +163,12 @@ async def test_item_that_a_serializer_adds_in_place_of_another(edit):
     assert await edit(serializer, lambda rules: rename(rules[0], "Y")) == "cC zZ n"
 
 
-def test_serializer_that_keeps_the_order_is_not_called_for_each_item():
-    """When a serializer keeps the order of a long list, it should be called only a few times."""
+@pytest.mark.parametrize("serializer", [list, by_host])
+def test_serializer_is_not_called_for_each_item(serializer):
+    """When a serializer keeps the order of a long list or only sorts it, it should be called only a few times."""
     calls = []
     item = make("pydantic", "Item", host=(str, REQUIRED))
-    counted = pydantic.PlainSerializer(lambda items: calls.append(items) or items)
+    counted = pydantic.PlainSerializer(lambda items: calls.append(items) or serializer(items))
     cls = make("pydantic", items=(Annotated[list[item], counted], REQUIRED))
     dump(cls(items=[item(host=f"h{n}") for n in range(100)]), exclude_none=False, is_read=False)
     assert len(calls) <= 3

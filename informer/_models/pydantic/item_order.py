@@ -18,16 +18,17 @@ Write: TypeAlias = Callable[[Any], Any]
 def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[Any]:
     """Return the item from which each written item was serialized, or None if there is no such item.
 
-    Each item is serialized again in a list of its own, which shows its form even if the serializer also rewrites it.
+    If the serializer also rewrites or filters the items, each is serialized again in a list of its own to find its form.
     """
     if _has_only_scalars(written):
         return items if len(items) == len(written) else [None] * len(written)
     if _keeps_the_order(items, written, write):
         return items
     forms = [*items]
-    for n, item in enumerate(items):
-        with suppress(Exception):  # a serializer may reject a list of one item, or add to it
-            (forms[n],) = write([item]) or [None]
+    if not _is_only_reordered(items, written):
+        for n, item in enumerate(items):
+            with suppress(Exception):  # a serializer may reject a list of one item, or add to it
+                (forms[n],) = write([item]) or [None]
     kept = [n for n, form in enumerate(forms) if form is not None] if len(items) == len(written) else []
     return _paired(items, len(written), pair_items(_as_json(written), _as_json(forms)), kept)
 
@@ -52,6 +53,12 @@ def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> 
     with suppress(Exception):  # a serializer may reject these lists
         if len(items) == len(written) and write([items[0]]) == written[:1]:
             return bool(write([*items[1:], items[0]]) == [*written[1:], written[0]])
+    return False
+
+
+def _is_only_reordered(items: Sequence[Any], written: list[Any]) -> bool:
+    with suppress(Exception):  # only the list's serializer may be able to write these items
+        return Counter(map(canonical_json, _as_json(items))) == Counter(map(canonical_json, _as_json(written)))
     return False
 
 
