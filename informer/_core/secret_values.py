@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import base64
 import json
-import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any
 
 from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
+from informer._core.quoting import MASK
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
+_MAX_CHARACTERS = 1000  # more than a reason shows
 _MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
-# Such a mask may have replaced one end of a secret such as `pa:ss@word` or `mykey=x`, and left the other.
-_MASKED_BY_A_PATTERN = re.compile(r"\*\*\*@|[=/?]\*\*\*")
-# If a secret begins with the problem's own value, then only its remainder follows the mask of that value.
-_AFTER_A_MASK = re.compile(rf"\*\*\*(?=(.{{{_MIN_CHARACTERS}}}))")
 _QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
@@ -31,27 +29,40 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
         secrets: The path and the JSON value of each secret field of that object.
     """
     paths = set()
-    texts: set[str] = set()
+    spellings = set()
     for path, value in secrets:
         paths.add(masked_path(path))
-        texts.update(map(str.strip, _strings(value)))
-    heads = {head for text in texts for head in _heads(text)}
+        for text in _strings(value):
+            spellings.update(_spellings(text.strip()))
+    heads = {spelling[:_HEAD_CHARACTERS] for spelling in spellings}
 
     def hidden(problem: Problem) -> Problem:
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, texts, heads):
+        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, spellings, heads):
             return concealed(problem, problem.value, _QUOTES_A_SECRET)
         return problem
 
     return [*map(hidden, problems)]
 
 
-def _may_quote(reason: str, secrets: set[str], heads: set[str]) -> bool:
-    if any(rest in secret for rest in _AFTER_A_MASK.findall(reason) for secret in secrets):
+def _may_quote(reason: str, spellings: set[str], heads: set[str]) -> bool:
+    if f"{MASK}@" in reason or not heads.isdisjoint(_substrings(reason)):
         return True
-    return _MASKED_BY_A_PATTERN.search(reason) is not None or not heads.isdisjoint(_substrings(reason))
+    # `Problem` may have masked one end of a secret, such as `mykey=x` or one that begins with the problem's own value.
+    return any(
+        any(before.endswith(head[:length]) for head in heads for length in range(_MIN_CHARACTERS, len(head) + 1))
+        or any(_is_end_of(spelling, after) for spelling in spellings)
+        for before, after in pairwise(reason.split(MASK))
+    )
+
+
+def _is_end_of(secret: str, text: str) -> bool:
+    """Return whether a text begins with the end of a secret, or is a part of it that was cut short."""
+    text = text.partition("...")[0]
+    start = secret.rfind(text[:_MIN_CHARACTERS])
+    return len(text) >= _MIN_CHARACTERS and (text in secret or (start >= 0 and text.startswith(secret[start:])))
 
 
 def _strings(value: Any) -> Iterator[str]:
@@ -62,8 +73,8 @@ def _strings(value: Any) -> Iterator[str]:
         yield str(value)
 
 
-def _heads(secret: str) -> set[str]:
-    """Return how a secret begins in a reason: as it is, as a repr or as JSON, and also after decoding it as base64."""
+def _spellings(secret: str) -> set[str]:
+    """Return how a secret appears in a reason: as it is, as a repr or as JSON, and also after decoding it as base64."""
     if len(secret) < _MIN_CHARACTERS:
         return set()
     texts = [secret]
@@ -74,7 +85,7 @@ def _heads(secret: str) -> set[str]:
         forms.append(repr(decoded)[2:-1])
     for text in texts:
         forms += [text, repr(text)[1:-1], json.dumps(text)[1:-1]]
-    return {excerpt(form[:_HEAD_CHARACTERS])[:_HEAD_CHARACTERS] for form in forms}
+    return {excerpt(form, _MAX_CHARACTERS) for form in forms}
 
 
 def _substrings(reason: str) -> Iterator[str]:

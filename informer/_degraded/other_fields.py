@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from attrs import evolve
 
@@ -48,7 +48,7 @@ def without_other_fields(
         validate: Returns the problems of a changed copy of the object.
     """
     suspects = [problem for problem in problems if problem not in harmless]
-    traces = {trace for one in suspects for text in _texts(one) for trace in _traces(text, one.value)}
+    traces = {trace for one in suspects for text in _texts(one).values() for trace in _traces(text, one.value)}
     found = [*_scalars_with(traces, raw, ())] if traces else []
     if not found:
         return problems
@@ -56,14 +56,19 @@ def without_other_fields(
     masked = _masked(suspects, hidden.union(doubtful.values()), shown)
     if doubtful:
         certain = _masked(suspects, hidden, shown)
-        if in_doubt := [problem for problem in suspects if masked[problem] != certain[problem]]:
-            quoted = doubtful.keys() - stored_copies.not_quoted({*doubtful}, in_doubt, raw, validate)
+        if in_doubt := [one for one in suspects if _texts(masked[one]) != _texts(certain[one])]:
+            garbled = [masked[one] for one in in_doubt]
+            quoted = doubtful.keys() - stored_copies.not_quoted(doubtful, in_doubt, garbled, raw, validate)
             masked = _masked(suspects, hidden.union(doubtful[literal] for literal in quoted), shown)
     return [masked.get(problem, problem) for problem in problems]
 
 
-def _texts(problem: Problem) -> list[str]:
-    return [problem.reason] if problem.expected_is_constant else [problem.reason, problem.expected]
+def _texts(problem: Problem) -> dict[str, str]:
+    """Return the attributes that may quote the object, by name."""
+    texts = {"reason": problem.reason, "expected": problem.expected, "no_command": problem.no_command}
+    if problem.expected_is_constant:
+        del texts["expected"]
+    return {name: text for name, text in texts.items() if text}
 
 
 @lru_cache(256)  # many objects have the same fault
@@ -157,9 +162,7 @@ def _masked(problems: Sequence[Problem], hidden: Collection[str], shown: Contain
     mask: Callable[[str], str] = HiddenStrings(hidden, shown).mask if hidden else str
 
     def masked(problem: Problem) -> Problem:
-        reason = mask(problem.reason)
-        expected = problem.expected if problem.expected_is_constant else mask(problem.expected)
-        is_unchanged = (reason, expected) == (problem.reason, problem.expected)
-        return problem if is_unchanged else evolve(problem, reason=reason, expected=expected)
+        changes: dict[str, Any] = {name: new for name, old in _texts(problem).items() if (new := mask(old)) != old}
+        return evolve(problem, **changes) if changes else problem
 
     return {problem: masked(problem) for problem in problems}

@@ -150,8 +150,50 @@ def test_one_quoted_string_among_many_stored_reasons():
     assert problems_of({"status": status | {"errors": [one.reason for one in first]}}, check) == first
 
 
-def test_trial_without_a_string_is_no_refusal():
-    """When an object is validated again without a stored reason, it should count as refused only once."""
+def test_stored_reason_among_many_quoted_strings():
+    """When the reasons quote many strings of a status that also has a copy of one reason, they should stay the same."""
+    reason = "{} needs TLS, or the flag --insecure"
+    check = lambda obj: [Problem(("spec", n), "1", reason.format(url)) for n, url in enumerate(obj["status"]["urls"])]
+    status = {"urls": [f"http://m{n}.example.test:2379" for n in range(50)]}
+    first = problems_of({"status": status}, check)
+    assert {problem.reason for problem in first} == {reason.format("***")}
+    assert problems_of({"status": status | {"message": f"invalid: {first[0]}"}}, check) == first
+
+
+def test_reason_that_is_stored_in_a_parsed_annotation():
+    """When a reason is stored as JSON in an annotation that the check parses, the next reason should be the same."""
+    reason = "the hook must be a URL, such as https://example.test/hook"
+
+    def check(obj):
+        assert "error" in json.loads(obj["metadata"]["annotations"]["state"])
+        return [Problem(("spec", "hook"), "80", reason)]
+
+    content, _ = noting("annotation", state=json.dumps({"error": reason}))
+    assert problems_of(content, check)[0].reason == reason
+
+
+def test_part_of_a_token_beside_a_stored_reason():
+    """When one annotation has both a stored reason and a token whose beginning is quoted, that should be masked."""
+    reason = "the port is reserved, see https://wiki.example.test/ports"
+
+    def check(obj):
+        token = json.loads(obj["metadata"]["annotations"]["state"])["token"]
+        return [Problem(("spec", "port"), "80", f"{reason} or use {token[:9]}")]
+
+    content, _ = noting("annotation", state=json.dumps({"error": reason, "token": TOKEN}))
+    assert TOKEN[:9] not in problems_of(content, check)[0].reason
+
+
+@pytest.mark.parametrize("field", ["url", "port"], ids=["own value", "sibling"])
+def test_advice_of_a_check_is_masked_too(field):
+    """When the `no_command` of a problem repeats a hidden string, that should be masked."""
+    spec = {"url": URL, "port": 80}
+    check = lambda _: [Problem(("spec", field), json.dumps(spec[field]), "revoked", no_command=f"replace {URL} today")]
+    assert problems_of({"spec": spec}, check)[0].no_command == "replace *** today"
+
+
+def test_trial_is_no_refusal():
+    """When an object is validated again to recognize a stored reason, it should count as refused only once."""
     reason = "the port is reserved for the ingress"
     validator = Validator([lambda _: [Problem(("spec", "port"), "80", reason)]], None)
     validator(KubeObject.parse(msgspec.json.encode({"metadata": {"name": "a"}, "status": {"error": reason}})))
@@ -248,19 +290,31 @@ def test_declared_secret_does_not_erase_the_reason_of_a_hidden_value():
     assert problem.reason == "'host' must match regex '[a-z]+' ('***' doesn't)"
 
 
-@pytest.mark.parametrize("rest", ["/hunter", ":hunter", " hunter"])
-def test_declared_secret_that_begins_with_the_invalid_value(rest):
+@attrs.frozen
+class SpecWithSecret:
+    login: str = attrs.field(repr=False)
+
+
+def beside_a_declared_secret(secret, value, reason):
+    """Return what remains of the reason for another field's value."""
+    check = lambda _: [Problem(("spec", "other"), json.dumps(value), reason)]
+    model = make("attrs", "Hook", spec=(SpecWithSecret, REQUIRED))
+    return problems_of({"spec": {"other": value, "login": secret}}, check, model=model)[0].reason
+
+
+@pytest.mark.parametrize("stored", [str, encoded], ids=["plain", "base64"])
+@pytest.mark.parametrize("rest", ["/hunter", ":hunter", " hunter", ":hunter" + " and more" * 200])
+def test_declared_secret_that_begins_with_the_invalid_value(stored, rest):
     """When a reason quotes a declared secret that begins with the problem's own value, its remainder should not show."""
+    user = "me@example.test"
+    assert "hunter" not in beside_a_declared_secret(stored(user + rest), user, f"the login {user}{rest} is too weak")
 
-    @attrs.frozen
-    class Spec:
-        login: str = attrs.field(repr=False)
 
-    base = "me@example.test"
-    problem = lambda: Problem(("spec", "base"), json.dumps(base), f"must not be a prefix of {base}{rest}")
-    model = make("attrs", "Hook", spec=(Spec, REQUIRED))
-    (found,) = problems_of({"spec": {"base": base, "login": base + rest}}, lambda _: [problem()], model=model)
-    assert "hunter" not in str(found)
+@pytest.mark.parametrize("reason", ["host={} is not allowed", "cannot resolve https://{}", "{} is not allowed"])
+def test_mask_of_the_invalid_value_is_no_sign_of_a_declared_secret(reason):
+    """When a model has a secret field that a reason does not quote, the reason should lose only its own value."""
+    host = "db.example.test:5432"
+    assert beside_a_declared_secret("this is not my passphrase", host, reason.format(host)) == reason.format("***")
 
 
 def test_part_that_a_parser_quotes_is_masked():
