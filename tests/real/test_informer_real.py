@@ -102,7 +102,7 @@ async def test_invalid_nodepools_are_quarantined_until_fixed(
         assert found == {
             (f"{prefix}-2/pool-017", ("spec", "nodeDrainTimeout"), '"1"'),
             (f"{prefix}-3/pool-058", ("spec", "nodeVolumeDetachTimeout"), '"1d"'),
-            (f"{prefix}-4/pool-199", ("spec", "nodeDrainTimeout"), '"ten minutes"'),
+            (f"{prefix}-4/pool-199", ("spec", "nodeDrainTimeout"), "*** (11 characters)"),
             (f"{prefix}-4/pool-199", ("spec", "nodeVolumeDetachTimeout"), '""'),
         }
         commands = {entry.key: entry.fix_commands() for entry in factory.quarantined()}
