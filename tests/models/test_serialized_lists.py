@@ -163,6 +163,35 @@ async def test_item_that_a_serializer_adds_in_place_of_another(edit):
     assert await edit(serializer, lambda rules: rename(rules[0], "Y")) == "cC zZ n"
 
 
+def test_items_that_only_the_serializer_of_their_list_can_write():
+    """When a serializer adds to a list whose items have no JSON of their own, its result should be written."""
+    item = make("pydantic", "Item", data=(bytes, REQUIRED))
+    in_hex = pydantic.PlainSerializer(lambda items: [{"data": ""}, *({"data": one.data.hex()} for one in items)])
+    cls = make("pydantic", items=(Annotated[list[item], in_hex], REQUIRED))
+    written = dump(cls(items=[item(data=b"\xff")]), exclude_none=False, is_read=False)
+    assert written == {"items": [{"data": ""}, {"data": "ff"}]}
+
+
+async def test_serializer_of_a_model_that_reads_another_field(server):
+    """When a model's serializer needs all its fields to renumber items, each should keep its own undeclared fields."""
+    item = make("pydantic", "Item", index=(int, REQUIRED))
+
+    class Spec(pydantic.BaseModel):
+        base: int
+        items: Annotated[
+            list[item], pydantic.AfterValidator(lambda items: [item(index=one.index - 1) for one in items])
+        ]
+
+        @pydantic.model_serializer(mode="wrap")
+        def _renumbered(self, write):
+            written = write(self)
+            return written | {"items": [{"index": one["index"] + written["base"]} for one in written["items"]]}
+
+    stored = {"base": 1, "items": [{"index": n + 1, "x": n} for n in range(3)]}
+    spec = await edited(server, Spec, stored, lambda spec: setattr(spec.items[2], "index", 7))
+    assert [one["x"] for one in spec["items"]] == [0, 1, 2]
+
+
 @pytest.mark.parametrize("serializer", [list, by_host])
 def test_serializer_is_not_called_for_each_item(serializer):
     """When a serializer keeps the order of a long list or only sorts it, it should be called only a few times."""

@@ -20,25 +20,33 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
 
     If the serializer also rewrites or filters the items, each is serialized again in a list of its own to find its form.
     """
-    if _has_only_scalars(written):
-        return items if len(items) == len(written) else [None] * len(written)
-    if _keeps_the_order(items, written, write):
-        return items
-    forms = [*items]
-    if not _is_only_reordered(items, written):
-        for n, item in enumerate(items):
-            with suppress(Exception):  # a serializer may reject a list of one item, or add to it
-                (forms[n],) = write([item]) or [None]
-    kept = [n for n, form in enumerate(forms) if form is not None] if len(items) == len(written) else []
-    return _paired(items, len(written), pair_items(_as_json(written), _as_json(forms)), kept)
+    is_same_length = len(items) == len(written)
+    by_position = items if is_same_length else [None] * len(written)
+    if _has_only_scalars(written) or len(items) == len(written) == 1:
+        return by_position
+    own, target = _as_json(items), _as_json(written)
+    if target is None or own == target or _keeps_the_order(items, written, write):
+        return by_position
+    is_only_reordered = own is not None and Counter(map(canonical_json, own)) == Counter(map(canonical_json, target))
+    forms = own if is_only_reordered else _as_json([_form(item, write) for item in items])
+    if forms is None:
+        return by_position
+    kept = [n for n, form in enumerate(forms) if form is not None] if is_same_length else []
+    return _paired(items, len(written), pair_items(target, forms), kept)
 
 
 def in_written_order(dumped: Sequence[Any], written: list[Any]) -> Sequence[Any]:
     """Return the items of a list from Python mode in the order that the same list has in JSON mode."""
-    if _has_only_scalars(written):
+    if _has_only_scalars(written) or not (own := _as_json(dumped)) or not (target := _as_json(written)):
         return dumped
-    pairs = pair_items(*_without_rewritten_fields(_as_json(written), _as_json(dumped)))
-    return _paired(dumped, len(written), pairs, range(len(dumped)))
+    return _paired(dumped, len(written), pair_items(*_without_rewritten_fields(target, own)), range(len(dumped)))
+
+
+def _form(item: Any, write: Write) -> Any:
+    """Return how an item is written in a list of its own, or None if it is filtered out."""
+    with suppress(Exception):  # a serializer may reject a list of one item, or add to it
+        (item,) = write([item]) or [None]
+    return item
 
 
 def _paired(items: Sequence[Any], length: int, pairs: dict[int, int], by_order: Iterable[int]) -> list[Any]:
@@ -53,12 +61,6 @@ def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> 
     with suppress(Exception):  # a serializer may reject these lists
         if len(items) == len(written) and write([items[0]]) == written[:1]:
             return bool(write([*items[1:], items[0]]) == [*written[1:], written[0]])
-    return False
-
-
-def _is_only_reordered(items: Sequence[Any], written: list[Any]) -> bool:
-    with suppress(Exception):  # only the list's serializer may be able to write these items
-        return Counter(map(canonical_json, _as_json(items))) == Counter(map(canonical_json, _as_json(written)))
     return False
 
 
@@ -81,5 +83,9 @@ def _has_only_scalars(written: list[Any]) -> bool:
     return not any(isinstance(one, dict | list) for one in written)
 
 
-def _as_json(items: Sequence[Any]) -> list[Any]:
-    return [*import_module("pydantic_core").to_jsonable_python(items, by_alias=True, bytes_mode="hex", fallback=str)]
+def _as_json(items: Sequence[Any]) -> list[Any] | None:
+    """Return some items as JSON values, or None if only the list's serializer can write them."""
+    with suppress(Exception):
+        convert = import_module("pydantic_core").to_jsonable_python
+        return [*convert(items, by_alias=True, bytes_mode="hex", fallback=str)]
+    return None

@@ -223,7 +223,11 @@ class _Annotator:
         changed = copy.copy(instance)
         object.__setattr__(changed, name, value)
         serialize = partial(_serialize, changed, exclude_none=self.exclude_none, is_read=self.is_read)
-        return serialize() if key is None else serialize(include={name})[key]
+        if key is None:
+            return serialize()
+        with suppress(Exception):  # a model's serializer may need the other fields
+            return serialize(include={name})[key]
+        return serialize()[key]
 
     def _annotate_instance(self, instance: Any, written: dict[str, Any], write: Write | None) -> dict[str, Any]:
         cls: Any = type(instance)
