@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from itertools import pairwise
 from typing import Any
 
@@ -16,6 +17,7 @@ from informer._core.quoting import MASK
 _HEAD_CHARACTERS = 8
 _MAX_CHARACTERS = 1000  # more than a reason shows
 _MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
+_LENGTHS = range(_MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
 _QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
@@ -34,35 +36,46 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
         paths.add(masked_path(path))
         for text in _strings(value):
             spellings.update(_spellings(text.strip()))
-    heads = {spelling[:_HEAD_CHARACTERS] for spelling in spellings}
+    search = _Search(spellings)
 
     def hidden(problem: Problem) -> Problem:
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if heads and problem.reason != SECRET_REASON and _may_quote(problem.reason, spellings, heads):
+        if spellings and problem.reason != SECRET_REASON and search.may_quote(problem.reason):
             return concealed(problem, problem.value, _QUOTES_A_SECRET)
         return problem
 
     return [*map(hidden, problems)]
 
 
-def _may_quote(reason: str, spellings: set[str], heads: set[str]) -> bool:
-    if f"{MASK}@" in reason or not heads.isdisjoint(_substrings(reason)):
-        return True
-    # `Problem` may have masked one end of a secret, such as `mykey=x` or one that begins with the problem's own value.
-    return any(
-        any(before.endswith(head[:length]) for head in heads for length in range(_MIN_CHARACTERS, len(head) + 1))
-        or any(_is_end_of(spelling, after) for spelling in spellings)
-        for before, after in pairwise(reason.split(MASK))
-    )
+class _Search:
+    """Looks for the secrets of one object in its reasons.
 
+    `Problem` may have masked one end of a secret, such as `mykey=x` or one that begins with the problem's own value. So
+    the text on each side of a mask is searched for the other end.
+    """
 
-def _is_end_of(secret: str, text: str) -> bool:
-    """Return whether a text begins with the end of a secret, or is a part of it that was cut short."""
-    text = text.partition("...")[0]
-    start = secret.rfind(text[:_MIN_CHARACTERS])
-    return len(text) >= _MIN_CHARACTERS and (text in secret or (start >= 0 and text.startswith(secret[start:])))
+    def __init__(self, spellings: Collection[str]) -> None:
+        self._heads = {spelling[:_HEAD_CHARACTERS] for spelling in spellings}
+        self._beginnings = {head[:length] for head in self._heads for length in _LENGTHS}
+        self._containing = cache(lambda part: [spelling for spelling in spellings if part in spelling])
+
+    def may_quote(self, reason: str) -> bool:
+        if f"{MASK}@" in reason or not self._heads.isdisjoint(_substrings(reason)):
+            return True
+        sides = pairwise(reason.split(MASK))
+        return any(self._begins_a_secret(before) or self._ends_a_secret(after) for before, after in sides)
+
+    def _begins_a_secret(self, before: str) -> bool:
+        return any(before[-length:] in self._beginnings for length in _LENGTHS)
+
+    def _ends_a_secret(self, after: str) -> bool:
+        after = after.partition("...")[0]  # it may have been cut short
+        start = after[:_MIN_CHARACTERS]
+        return len(start) == _MIN_CHARACTERS and any(
+            after in secret or after.startswith(secret[secret.rfind(start) :]) for secret in self._containing(start)
+        )
 
 
 def _strings(value: Any) -> Iterator[str]:
@@ -89,6 +102,6 @@ def _spellings(secret: str) -> set[str]:
 
 
 def _substrings(reason: str) -> Iterator[str]:
-    for length in range(_MIN_CHARACTERS, _HEAD_CHARACTERS + 1):
+    for length in _LENGTHS:
         for start in range(len(reason) - length + 1):
             yield reason[start : start + length]

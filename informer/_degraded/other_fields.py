@@ -57,8 +57,7 @@ def without_other_fields(
     if doubtful:
         certain = _masked(suspects, hidden, shown)
         if in_doubt := [one for one in suspects if _texts(masked[one]) != _texts(certain[one])]:
-            garbled = [masked[one] for one in in_doubt]
-            quoted = doubtful.keys() - stored_copies.not_quoted(doubtful, in_doubt, garbled, raw, validate)
+            quoted = doubtful.keys() - stored_copies.not_quoted(doubtful, in_doubt, raw, validate)
             masked = _masked(suspects, hidden.union(doubtful[literal] for literal in quoted), shown)
     return [masked.get(problem, problem) for problem in problems]
 

@@ -7,15 +7,17 @@ the same, they do not quote the string.
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Any
 
 from informer._core.problems import Path, Problem
-from informer._core.quoting import MASK
+from informer._core.quoting import may_quote, may_quote_key
 
 _MAX_TRIALS = 20  # enough to find one string among hundreds
 _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
-_WORD = re.compile(rb"\\u[0-9a-f]{4}|\\.|([A-Za-z0-9]{4,})")  # the first two alternatives skip an escape
 
 
 def may_be_copy(path: Path) -> bool:
@@ -25,31 +27,23 @@ def may_be_copy(path: Path) -> bool:
 
 
 def not_quoted(
-    literals: Collection[bytes],
-    problems: Collection[Problem],
-    masked: Iterable[Problem],
-    raw: bytes,
-    validate: Callable[[bytes], Iterable[Problem]],
+    texts: Mapping[bytes, str], problems: Iterable[Problem], raw: bytes, validate: Callable[[bytes], Iterable[Problem]]
 ) -> set[bytes]:
-    """Return the strings that some problems do not quote. A number, or a string that no trial has cleared, is left out.
+    """Return the JSON of the strings that are not quoted. A number, or a string that no trial has cleared, is left out.
 
     Args:
-        literals: The JSON of the strings in question.
+        texts: The strings in question, by their JSON.
         problems: The problems that seem to repeat them.
-        masked: The same problems, as they are if all those strings are masked.
         raw: The JSON of the object.
         validate: Returns the problems of a changed copy of the object.
     """
     parts = _STRING.split(raw)
+    changed = {literal: json.dumps(_stand_in(texts[literal])).encode() for literal in texts.keys() & parts[1::2]}
     wordings = _wordings(problems)
-    text = _joined(wordings)
-    repeated = re.compile(b"|".join(_words(text) - _words(_joined(_wordings(masked)))) or b"(?!)", re.IGNORECASE)
-    changed = {literal: _changed(literal, repeated) for literal in {*literals}.intersection(parts[1::2])}
-
+    # A copy usually has more of a reason's words than a quoted string has, and gets its trial first.
+    words = {word for wording in wordings for text in wording for word in text.split()}
+    groups = [sorted(changed, key=lambda literal: (-len(words.intersection(texts[literal].split())), literal))]
     cleared: set[bytes] = set()
-    # A copy usually has more of a reason's prose than a quoted string has, and gets its trial first.
-    prose = {*text.split()}
-    groups = [sorted(changed, key=lambda literal: (-len(prose.intersection(literal[1:-1].split())), literal))]
     for _ in range(_MAX_TRIALS):
         if not groups:
             break
@@ -62,22 +56,22 @@ def not_quoted(
     return cleared
 
 
-def _changed(literal: bytes, repeated: re.Pattern[bytes]) -> bytes:
-    """Overwrite the words of a string that a problem repeats, or all of it if it has no such word.
-
-    The rest is kept, because a decoder may parse the string or check its length.
-    """
-    result = _WORD.sub(lambda word: b"x" * len(word[0]) if repeated.search(word[1] or b"") else word[0], literal)
-    return f'"{MASK}"'.encode() if result == literal else result
-
-
 def _wordings(problems: Iterable[Problem]) -> set[tuple[str, ...]]:
     return {(problem.reason, problem.expected, problem.no_command) for problem in problems}
 
 
-def _joined(wordings: Iterable[tuple[str, ...]]) -> bytes:
-    return " ".join(map(" ".join, wordings)).encode()
+def _stand_in(text: str) -> str:
+    """Return a string that has nothing hidden of the given one, but passes a check of its length or is JSON like it."""
+    with suppress(ValueError, RecursionError):
+        document = json.loads(text)
+        if isinstance(document, dict | list) and (changed := _without_hidden(document, ())) != document:
+            return json.dumps(changed)
+    return "*" * len(text)
 
 
-def _words(text: bytes) -> set[bytes]:
-    return {*_WORD.findall(text)} - {b""}
+def _without_hidden(value: Any, path: Path) -> Any:
+    if isinstance(value, dict):
+        return {key: _without_hidden(one, (*path, key)) for key, one in value.items() if may_quote_key(key)}
+    if isinstance(value, list):
+        return [_without_hidden(one, (*path, n)) for n, one in enumerate(value)]
+    return value if may_quote(str(value), path) else _stand_in(str(value))

@@ -160,16 +160,32 @@ def test_stored_reason_among_many_quoted_strings():
     assert problems_of({"status": status | {"message": f"invalid: {first[0]}"}}, check) == first
 
 
-def test_reason_that_is_stored_in_a_parsed_annotation():
+@pytest.mark.parametrize("example", ["https://example.test/hook", "10.0.0.0/8"])
+def test_reason_that_is_stored_in_a_parsed_annotation(example):
     """When a reason is stored as JSON in an annotation that the check parses, the next reason should be the same."""
-    reason = "the hook must be a URL, such as https://example.test/hook"
+    reason = f"the hook must be an address, such as {example}"
 
     def check(obj):
-        assert "error" in json.loads(obj["metadata"]["annotations"]["state"])
+        assert json.loads(obj["metadata"]["annotations"]["state"])["webhook"] == "Pending"
         return [Problem(("spec", "hook"), "80", reason)]
 
-    content, _ = noting("annotation", state=json.dumps({"error": reason}))
+    content, _ = noting("annotation", state=json.dumps({"error": reason, "webhook": "Pending"}))
     assert problems_of(content, check)[0].reason == reason
+
+
+@pytest.mark.parametrize("password", ["k9$Lm!2x&Qp", "пароль123", 48291736])
+def test_stored_reason_does_not_reveal_a_password_in_an_annotation(password):
+    """When a reason quotes a password from an annotation's JSON, storing that reason should not change the next one."""
+
+    def check(obj):
+        quoted = json.loads(obj["metadata"]["annotations"]["db"])["password"]
+        return [Problem(("spec", "port"), "80", f"'{quoted}' is too weak, see https://wiki.example.test/logins")]
+
+    db = json.dumps({"url": "https://db.example.test", "password": password}, ensure_ascii=False)
+    content, _ = noting("annotation", db=db)
+    (first,) = problems_of(content, check)
+    assert first.reason == "'***' is too weak, see https://wiki.example.test/logins"
+    assert problems_of(content | {"status": {"error": first.reason}}, check) == [first]
 
 
 def test_part_of_a_token_beside_a_stored_reason():
