@@ -163,6 +163,37 @@ async def test_item_that_a_serializer_adds_in_place_of_another(edit):
     assert await edit(serializer, lambda rules: rename(rules[0], "Y")) == "cC zZ n"
 
 
+@pytest.mark.parametrize(
+    "serializer",
+    [lambda items: items[::-1], lambda items: [{**dict(one), "rank": n} for n, one in enumerate(items)]],
+    ids=["sorts", "renumbers"],
+)
+def test_secrets_of_items_that_differ_only_in_numbers(serializer):
+    """When JSON mode may have either sorted or renumbered items with secrets, it should raise instead of guessing."""
+    item = make("pydantic", "Item", rank=(int, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    hint = Annotated[list[item], pydantic.PlainSerializer(serializer, when_used="json")]
+    instance = make("pydantic", items=(hint, REQUIRED))(items=[item(rank=n, password=f"p{n}") for n in (1, 0)])
+    with pytest.raises(TypeError, match="get_secret_value"):
+        dump(instance, exclude_none=False, is_read=False)
+
+
+@pytest.mark.parametrize(
+    ("when_used", "serializer", "expected"),
+    [
+        ("always", lambda items: sorted(items, key=lambda one: one.rank), ["p0", "p1"]),
+        ("json", list, ["p1", "p0"]),
+        ("json", lambda items: [{"password": one.password.get_secret_value()} for one in items[::-1]], ["p0", "p1"]),
+    ],
+    ids=["sorts in both modes", "keeps the order", "reveals the secrets"],
+)
+def test_numbered_items_whose_secrets_are_in_no_doubt(when_used, serializer, expected):
+    """When a serializer leaves no doubt which secret belongs to a numbered item, the list should be written."""
+    item = make("pydantic", "Item", rank=(int, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    hint = Annotated[list[item], pydantic.PlainSerializer(serializer, when_used=when_used)]
+    instance = make("pydantic", items=(hint, REQUIRED))(items=[item(rank=n, password=f"p{n}") for n in (1, 0)])
+    assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == expected
+
+
 def test_items_that_only_the_serializer_of_their_list_can_write():
     """When a serializer adds to a list whose items have no JSON of their own, its result should be written."""
     item = make("pydantic", "Item", data=(bytes, REQUIRED))

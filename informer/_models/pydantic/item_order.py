@@ -35,11 +35,19 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
     return _paired(items, len(written), pair_items(target, forms), kept)
 
 
-def in_written_order(dumped: Sequence[Any], written: list[Any]) -> Sequence[Any]:
-    """Return the items of a list from Python mode in the order that the same list has in JSON mode."""
+def in_written_order(dumped: Sequence[Any], written: list[Any]) -> Sequence[Any] | None:
+    """Return the items of a list from Python mode in the order that the same list has in JSON mode.
+
+    The result is None if only numbers suggest another order, because the serializer may have renumbered the items.
+    """
     if _has_only_scalars(written) or not (own := _as_json(dumped)) or not (target := _as_json(written)):
         return dumped
-    return _paired(dumped, len(written), pair_items(*_without_rewritten_fields(target, own)), range(len(dumped)))
+    lists = _without_rewritten_fields(target, own)
+    order, order_by_text = (
+        _paired(range(len(own)), len(own), pair_items(*compared), range(len(own)))
+        for compared in (lists, [[*map(_without_numbers, items)] for items in lists])
+    )
+    return [dumped[n] for n in order] if order == order_by_text else None
 
 
 def _form(item: Any, write: Write) -> Any:
@@ -77,6 +85,12 @@ def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any
 
     rewritten = {key for (key, _), _count in values(one).items() ^ values(other).items()}
     return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
+
+
+def _without_numbers(item: Any) -> Any:
+    if not isinstance(item, dict):
+        return item
+    return {key: value for key, value in item.items() if not isinstance(value, int | float)}
 
 
 def _has_only_scalars(written: list[Any]) -> bool:

@@ -136,8 +136,10 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        return [*map(reveal, in_written_order([*value], written) if _may_reorder(cls) else value, written)]
-    if is_same_size and isinstance(value, Mapping):
+        items = in_written_order([*value], written) if _may_reorder(cls) else value
+        if items is not None:
+            return [*map(reveal, items, written)]
+    elif is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
         return {key: reveal(value.get(key, item), written[key]) for key, item in pairs}
