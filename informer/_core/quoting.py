@@ -56,7 +56,7 @@ _CLOSING = {"{": "}", "[": "]"}
 
 def may_quote(text: str, path: Sequence[str | int] = ()) -> bool:
     """Return whether a string, or the digits of a number, may be shown as the value of the field at `path`."""
-    if text and _is_secret_field(path):
+    if text and is_secret_field(path):
         return False
     if len(text) > _MAX_PLAIN_CHARACTERS:
         return False
@@ -104,7 +104,7 @@ def unquoted(literal: str) -> str:
         return literal
 
 
-def _is_secret_field(path: Sequence[str | int]) -> bool:
+def is_secret_field(path: Sequence[str | int]) -> bool:
     """Return whether a path is like `spec.password`, `spec.password[0]`, `spec.passwords[0]` or `spec.passwords.alice`."""
     parent, field = (str(step)[-_FIELD_ENDING_CHARACTERS:] for step in ("", "", *path)[-2:])
     if _SECRET_COLLECTION.search(parent):

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import cache
 from itertools import pairwise
 from typing import Any
+from urllib.parse import quote, quote_plus
 
 from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
 from informer._core.quoting import MASK
@@ -87,11 +88,11 @@ def _strings(value: Any) -> Iterator[str]:
 
 
 def _spellings(secret: str) -> set[str]:
-    """Return how a secret appears in a reason: as it is, as a repr or as JSON, and also after decoding it as base64."""
+    """Return how a secret appears in a reason: as it is, as a repr, as JSON or in a URL, also if decoded from base64."""
     if len(secret) < _MIN_CHARACTERS:
         return set()
     texts = [secret]
-    forms = []
+    forms = [encode(secret[:_MAX_CHARACTERS], safe="", errors="replace") for encode in (quote, quote_plus)]
     with suppress(ValueError):
         decoded = base64.b64decode(secret, validate=True)
         texts.append(decoded.decode(errors="replace"))

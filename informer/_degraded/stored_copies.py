@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from informer._core.problems import Path, Problem
-from informer._core.quoting import may_quote, may_quote_key
+from informer._core.quoting import is_secret_field, may_quote, may_quote_key
 
 _MAX_TRIALS = 20  # enough to find one string among hundreds
 _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
@@ -23,7 +23,7 @@ _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
 def may_be_copy(path: Path) -> bool:
     """Return whether the field at `path` is one in which a program or a person may have repeated a reason."""
     is_in_metadata = path[:2] in {("metadata", "annotations"), ("metadata", "labels")}
-    return is_in_metadata or path[:1] == ("status",) or path[-1:] == ("description",)
+    return (is_in_metadata or path[:1] == ("status",) or path[-1:] == ("description",)) and not is_secret_field(path)
 
 
 def not_quoted(
@@ -49,7 +49,10 @@ def not_quoted(
             break
         group = groups.pop()
         tried = cleared.union(group)
-        if wordings <= _wordings(validate(b"".join([changed[part] if part in tried else part for part in parts]))):
+        found: Iterable[Problem] = ()
+        with suppress(SystemExit):  # argparse exits if it cannot parse a stand-in
+            found = validate(b"".join([changed[part] if part in tried else part for part in parts]))
+        if wordings <= _wordings(found):
             cleared = tried
         elif half := len(group) // 2:
             groups += (group[half:], group[:half])

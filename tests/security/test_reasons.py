@@ -1,10 +1,11 @@
 """A reason repeats no hidden string of its object, and keeps the rest of its text."""
 
+import argparse
 import base64
 import json
 import re
 from typing import Annotated, Literal
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, quote_plus, urlsplit
 
 import attrs
 import msgspec
@@ -188,6 +189,26 @@ def test_stored_reason_does_not_reveal_a_password_in_an_annotation(password):
     assert problems_of(content | {"status": {"error": first.reason}}, check) == [first]
 
 
+def test_check_that_exits_in_a_trial():
+    """When argparse exits because it cannot parse the changed annotation, the original problem should be masked."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--url")
+
+    def check(obj):
+        url = parser.parse_args(obj["metadata"]["annotations"]["flags"].split()).url
+        return [Problem(("spec", "port"), "80", f"{url} is not https")]
+
+    content, _ = noting("annotation", flags="--url http://db.example.test/x")
+    assert problems_of(content, check)[0].reason == "*** is not https"
+
+
+def test_number_in_an_annotation_with_a_secret_name():
+    """When a reason quotes a number from the JSON of an annotation that is called credentials, it should be masked."""
+    content, read = noting("annotation", credentials=json.dumps({"pin": "48291736", "url": URL}))
+    check = lambda obj: [Problem(("spec", "port"), "80", f"{json.loads(read(obj, 'credentials'))['pin']!r} is weak")]
+    assert problems_of(content, check)[0].reason == "'***' is weak"
+
+
 def test_part_of_a_token_beside_a_stored_reason():
     """When one annotation has both a stored reason and a token whose beginning is quoted, that should be masked."""
     reason = "the port is reserved, see https://wiki.example.test/ports"
@@ -324,6 +345,13 @@ def test_declared_secret_that_begins_with_the_invalid_value(stored, rest):
     """When a reason quotes a declared secret that begins with the problem's own value, its remainder should not show."""
     user = "me@example.test"
     assert "hunter" not in beside_a_declared_secret(stored(user + rest), user, f"the login {user}{rest} is too weak")
+
+
+@pytest.mark.parametrize("encode", [quote, quote_plus])
+def test_declared_secret_in_a_url(encode):
+    """When a reason has a declared secret in a URL's encoding, it should not show."""
+    secret = "my horse battery"
+    assert "horse" not in beside_a_declared_secret(secret, 80, f"cannot reach db?p={encode(secret)}&token=t")
 
 
 @pytest.mark.parametrize("reason", ["host={} is not allowed", "cannot resolve https://{}", "{} is not allowed"])
