@@ -90,18 +90,15 @@ async def test_items_are_changed_in_place(edit, serializer, expected):
     assert await edit(serializer, change) == expected
 
 
-async def test_secrets_stay_with_their_items(server):
-    """When a serializer reorders a list or a map only in JSON mode, each secret should be written in its own place."""
-    login = make("pydantic", "Login", host=(str, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+async def test_secrets_stay_with_their_keys(server):
+    """When a serializer reorders a map only in JSON mode, each secret should be written under its own key."""
     by_key = pydantic.WrapSerializer(lambda value, write: dict(sorted(write(value).items())), when_used="json")
 
     class Spec(pydantic.BaseModel):
-        logins: Annotated[list[login], pydantic.PlainSerializer(by_host, when_used="json")]
         tokens: Annotated[dict[str, pydantic.SecretStr], by_key]
 
-    logins = [{"host": "b", "password": "B"}, {"host": "a", "password": "A"}]
     tokens = {"b": "B", "a": "A"}
-    assert await patched(server, Spec(logins=logins, tokens=tokens)) == {"logins": logins[::-1], "tokens": tokens}
+    assert await patched(server, Spec(tokens=tokens)) == {"tokens": tokens}
 
 
 @pytest.mark.parametrize(
@@ -165,14 +162,14 @@ async def test_item_that_a_serializer_adds_in_place_of_another(edit):
 
 @pytest.mark.parametrize(
     "serializer",
-    [lambda items: items[::-1], lambda items: [{**dict(one), "rank": n} for n, one in enumerate(items)]],
-    ids=["sorts", "renumbers"],
+    [by_host, lambda items: [{**dict(one), "host": f"db-{n}"} for n, one in enumerate(items)]],
+    ids=["sorts", "names by position"],
 )
-def test_secrets_of_items_that_differ_only_in_numbers(serializer):
-    """When JSON mode may have either sorted or renumbered items with secrets, it should raise instead of guessing."""
-    item = make("pydantic", "Item", rank=(int, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+def test_secrets_of_items_that_seem_reordered(serializer):
+    """When JSON mode may have either sorted or renamed items with secrets, it should raise instead of guessing."""
+    item = make("pydantic", "Item", host=(str, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
     hint = Annotated[list[item], pydantic.PlainSerializer(serializer, when_used="json")]
-    instance = make("pydantic", items=(hint, REQUIRED))(items=[item(rank=n, password=f"p{n}") for n in (1, 0)])
+    instance = make("pydantic", items=(hint, REQUIRED))(items=[item(host=f"db-{n}", password=f"p{n}") for n in (1, 0)])
     with pytest.raises(TypeError, match="get_secret_value"):
         dump(instance, exclude_none=False, is_read=False)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import Any, TypeAlias
@@ -31,23 +31,21 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
     forms = own if is_only_reordered else _as_json([_form(item, write) for item in items])
     if forms is None:
         return by_position
-    kept = [n for n, form in enumerate(forms) if form is not None] if is_same_length else []
-    return _paired(items, len(written), pair_items(target, forms), kept)
+    pairs = pair_items(target, forms)
+    taken = {*pairs.values()}
+    # Only their order identifies the remaining items.
+    others = (items[m] for m, form in enumerate(forms) if is_same_length and form is not None and m not in taken)
+    return [items[pairs[n]] if n in pairs else next(others, None) for n in range(len(written))]
 
 
-def in_written_order(dumped: Sequence[Any], written: list[Any]) -> Sequence[Any] | None:
-    """Return the items of a list from Python mode in the order that the same list has in JSON mode.
+def seems_reordered(dumped: Sequence[Any], written: list[Any]) -> bool:
+    """Return whether the items of a list have another order in JSON mode than in Python mode.
 
-    The result is None if only numbers suggest another order, because the serializer may have renumbered the items.
+    Nothing shows which order that is, because a serializer that names items by their position has the same result.
     """
     if _has_only_scalars(written) or not (own := _as_json(dumped)) or not (target := _as_json(written)):
-        return dumped
-    lists = _without_rewritten_fields(target, own)
-    order, order_by_text = (
-        _paired(range(len(own)), len(own), pair_items(*compared), range(len(own)))
-        for compared in (lists, [[*map(_without_numbers, items)] for items in lists])
-    )
-    return [dumped[n] for n in order] if order == order_by_text else None
+        return False
+    return any(n != m for n, m in pair_items(*_without_rewritten_fields(target, own)).items())
 
 
 def _form(item: Any, write: Write) -> Any:
@@ -55,13 +53,6 @@ def _form(item: Any, write: Write) -> Any:
     with suppress(Exception):  # a serializer may reject a list of one item, or add to it
         (item,) = write([item]) or [None]
     return item
-
-
-def _paired(items: Sequence[Any], length: int, pairs: dict[int, int], by_order: Iterable[int]) -> list[Any]:
-    """Return the item for each written index. Where `pairs` has none, take the next unpaired index of `by_order`."""
-    taken = {*pairs.values()}
-    others = (items[m] for m in by_order if m not in taken)
-    return [items[pairs[n]] if n in pairs else next(others, None) for n in range(length)]
 
 
 def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> bool:
@@ -85,12 +76,6 @@ def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any
 
     rewritten = {key for (key, _), _count in values(one).items() ^ values(other).items()}
     return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
-
-
-def _without_numbers(item: Any) -> Any:
-    if not isinstance(item, dict):
-        return item
-    return {key: value for key, value in item.items() if not isinstance(value, int | float)}
 
 
 def _has_only_scalars(written: list[Any]) -> bool:

@@ -5,7 +5,7 @@
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
 
-A custom serializer may reorder or filter a list, so steps 2 and 3 pair its items by their content (`item_order`).
+A custom serializer may reorder or filter a list, so step 3 pairs its items by their content (`item_order`).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from informer._models.duration import Duration
 from informer._models.encoded import EncodedDict, EncodedInstance
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
-from informer._models.pydantic.item_order import Write, in_written_order, sources
+from informer._models.pydantic.item_order import Write, seems_reordered, sources
 from informer._models.pydantic.schemas import PydanticField
 from informer._models.pydantic.types import OWN_TYPE
 
@@ -136,9 +136,8 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        items = in_written_order([*value], written) if _may_reorder(cls) else value
-        if items is not None:
-            return [*map(reveal, items, written)]
+        if not (_may_reorder(cls) and seems_reordered([*value], written)):
+            return [*map(reveal, value, written)]
     elif is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
