@@ -92,7 +92,8 @@ def _spellings(secret: str) -> set[str]:
     if len(secret) < _MIN_CHARACTERS:
         return set()
     texts = [secret]
-    forms = [encode(secret[:_MAX_CHARACTERS], safe="", errors="replace") for encode in (quote, quote_plus)]
+    shown = secret[:_MAX_CHARACTERS].encode(errors="replace")
+    forms = [quote(shown), quote(shown, safe=""), quote_plus(shown)]
     with suppress(ValueError):
         decoded = base64.b64decode(secret, validate=True)
         texts.append(decoded.decode(errors="replace"))

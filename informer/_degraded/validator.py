@@ -69,7 +69,8 @@ class Validator:
         return value, without_other_fields(problems, obj.raw, set(harmless), partial(self._problems_of_copy, obj))
 
     def _problems_of_copy(self, obj: KubeObject, raw: bytes) -> Sequence[Problem]:
-        return self._validate(_with_json(obj, raw), Counter())[1]
+        # Without a resourceVersion, a check or a decoder that caches its results cannot take it for the real object.
+        return self._validate(KubeObject(raw, obj.name, obj.namespace, obj.uid, ""), Counter())[1]
 
     def _validate(self, obj: KubeObject, refusals: Counter[str]) -> tuple[object, Sequence[Problem], list[Problem]]:
         """Return the decoded value, the problems, and those of them that cannot quote another field."""
@@ -132,11 +133,7 @@ def _quotes_no_other_field(check: Check, problem: Problem) -> bool:
 
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
-    return decode(_with_json(obj, raw))
-
-
-def _with_json(obj: KubeObject, raw: bytes) -> KubeObject:
-    return KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version)
+    return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
 
 
 def _can_be_compiled(step: str | None) -> bool:

@@ -189,6 +189,26 @@ def test_stored_reason_does_not_reveal_a_password_in_an_annotation(password):
     assert problems_of(content | {"status": {"error": first.reason}}, check) == [first]
 
 
+def test_decoder_that_caches_its_results():
+    """When a decoder caches by resourceVersion, the result of a trial should not pass for that of the real object."""
+    cache = {}
+
+    def decode(obj):
+        key = (obj.uid, obj.resource_version)
+        if key not in cache:
+            url = obj["metadata"]["annotations"]["hook"]
+            if url.startswith("http:"):
+                raise ValueError(f"{url} is not encrypted")
+            cache[key] = {"hook": url}
+        return cache[key]
+
+    metadata = {"name": "a", "resourceVersion": "1", "annotations": {"hook": "http://db.example.test/x"}}
+    obj, validator = KubeObject.parse(msgspec.json.encode({"metadata": metadata})), Validator([], decode)
+    for _ in range(2):
+        (problem,) = validator(obj)[1]
+        assert problem.reason.startswith("ValueError: *** is not encrypted")
+
+
 def test_check_that_exits_in_a_trial():
     """When argparse exits because it cannot parse the changed annotation, the original problem should be masked."""
     parser = argparse.ArgumentParser()
@@ -350,7 +370,7 @@ def test_declared_secret_that_begins_with_the_invalid_value(stored, rest):
 @pytest.mark.parametrize("encode", [quote, quote_plus])
 def test_declared_secret_in_a_url(encode):
     """When a reason has a declared secret in a URL's encoding, it should not show."""
-    secret = "my horse battery"
+    secret = "my/ horse battery"
     assert "horse" not in beside_a_declared_secret(secret, 80, f"cannot reach db?p={encode(secret)}&token=t")
 
 
