@@ -155,7 +155,7 @@ async def test_secret_that_is_not_base64(context):
 
 
 async def test_rejected_sensitive_custom_resource_is_not_quoted(core):
-    """When a rejection quotes a plain value, it should be hidden for a sensitive resource, and a whole object for any."""
+    """When a rejection quotes a plain value, it should be hidden for a sensitive resource, in an object, and as a token."""
     resource = Resource(f"g{uuid.uuid4().hex[:10]}.test", "v1", "gadgets", kind="Gadget")
     strict = {"type": "string", "pattern": "^ok$"}
     definition = crd(group=resource.group)
@@ -178,5 +178,5 @@ async def test_rejected_sensitive_custom_resource_is_not_quoted(core):
         for sensitive in (False, True):
             with pytest.raises(ApiError) as caught:
                 await request(core.client, method, path, body=body, timeout=30, sensitive=sensitive, **options)
-            is_hidden = sensitive or "kind" not in body  # without a kind, the server quotes the whole object
+            is_hidden = sensitive or "token" in body or "kind" not in body  # without a kind, it quotes the object
             assert ("hunter2" in repr(vars(caught.value))) is not is_hidden, (method, body)
