@@ -4,7 +4,7 @@ Judging every string of an object would cost many times as much as the rest of a
 
 1. `_traces` derives from a reason what the JSON must contain if the reason repeats one of its strings.
 2. `_scalars_with` descends only into those parts of the undecoded JSON that have such a trace. Usually none has.
-3. `_sorted` divides what was found there by whether it may be quoted. The rest is masked, except for `stored_copies`.
+3. `_classified` divides what was found by whether it may be quoted. The rest is masked, except for `stored_copies`.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ def without_other_fields(
     found = [*_scalars_with(traces, raw, ())] if traces else []
     if not found:
         return problems
-    shown, hidden, doubtful = _sorted(found, problems)
-    masked = _masked(suspects, hidden.union(doubtful.values()), shown)
+    shown, hidden, doubtful = _classified(found, problems)
+    masked = _masked(suspects, hidden.union(one.text for one in doubtful.values()), shown)
     if doubtful:
         certain = _masked(suspects, hidden, shown)
         if in_doubt := [one for one in suspects if _texts(masked[one]) != _texts(certain[one])]:
             quoted = doubtful.keys() - stored_copies.not_quoted(doubtful, in_doubt, raw, validate)
-            masked = _masked(suspects, hidden.union(doubtful[literal] for literal in quoted), shown)
+            masked = _masked(suspects, hidden.union(doubtful[literal].text for literal in quoted), shown)
     return [masked.get(problem, problem) for problem in problems]
 
 
@@ -134,11 +134,11 @@ class _Strings(NamedTuple):
 
     shown: set[str]
     hidden: set[str]
-    doubtful: dict[bytes, str]
+    doubtful: dict[bytes, stored_copies.Candidate]
     """These are hidden too, unless they are copies of a reason. The keys are their JSON."""
 
 
-def _sorted(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]) -> _Strings:
+def _classified(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]) -> _Strings:
     strings = _Strings({unquoted(problem.value) for problem in problems}, set(), {})
     for problem in problems:
         if problem.expected_is_constant:  # a gap in place of an allowed value would reveal that a password equals it
@@ -150,7 +150,7 @@ def _sorted(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]) ->
         elif may_quote(text, path):
             strings.shown.add(text)
         elif stored_copies.may_be_copy(path):
-            strings.doubtful[literal] = text
+            strings.doubtful[literal] = stored_copies.Candidate(text, path)
         else:
             strings.hidden.add(text)
     return strings

@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from informer._core.problems import Path, Problem
 from informer._core.quoting import is_secret_field, may_quote, may_quote_key
@@ -20,29 +20,40 @@ _MAX_TRIALS = 20  # enough to find one string among hundreds
 _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
 
 
+class Candidate(NamedTuple):
+    """A string of the object that may be a stored copy."""
+
+    text: str
+    path: Path
+
+
 def may_be_copy(path: Path) -> bool:
     """Return whether the field at `path` is one in which a program or a person may have repeated a reason."""
     is_in_metadata = path[:2] in {("metadata", "annotations"), ("metadata", "labels")}
-    return (is_in_metadata or path[:1] == ("status",) or path[-1:] == ("description",)) and not is_secret_field(path)
+    return is_in_metadata or path[:1] == ("status",) or path[-1:] == ("description",)
 
 
 def not_quoted(
-    texts: Mapping[bytes, str], problems: Iterable[Problem], raw: bytes, validate: Callable[[bytes], Iterable[Problem]]
+    candidates: Mapping[bytes, Candidate],
+    problems: Iterable[Problem],
+    raw: bytes,
+    validate: Callable[[bytes], Iterable[Problem]],
 ) -> set[bytes]:
     """Return the JSON of the strings that are not quoted. A number, or a string that no trial has cleared, is left out.
 
     Args:
-        texts: The strings in question, by their JSON.
+        candidates: The strings in question, by their JSON.
         problems: The problems that seem to repeat them.
         raw: The JSON of the object.
         validate: Returns the problems of a changed copy of the object.
     """
     parts = _STRING.split(raw)
-    changed = {literal: json.dumps(_stand_in(texts[literal])).encode() for literal in texts.keys() & parts[1::2]}
+    literals = candidates.keys() & parts[1::2]
+    changed = {literal: json.dumps(_stand_in(*candidates[literal])).encode() for literal in literals}
     wordings = _wordings(problems)
     # A copy usually has more of a reason's words than a quoted string has, and gets its trial first.
     words = {word for wording in wordings for text in wording for word in text.split()}
-    groups = [sorted(changed, key=lambda literal: (-len(words.intersection(texts[literal].split())), literal))]
+    groups = [sorted(literals, key=lambda one: (-len(words.intersection(candidates[one].text.split())), one))]
     cleared: set[bytes] = set()
     for _ in range(_MAX_TRIALS):
         if not groups:
@@ -63,12 +74,17 @@ def _wordings(problems: Iterable[Problem]) -> set[tuple[str, ...]]:
     return {(problem.reason, problem.expected, problem.no_command) for problem in problems}
 
 
-def _stand_in(text: str) -> str:
-    """Return a string that has nothing hidden of the given one, but passes a check of its length or is JSON like it."""
-    with suppress(ValueError, RecursionError):
-        document = json.loads(text)
-        if isinstance(document, dict | list) and (changed := _without_hidden(document, ())) != document:
-            return json.dumps(changed)
+def _stand_in(text: str, path: Path) -> str:
+    """Return a replacement for a string that has none of its hidden parts.
+
+    A check may parse the string or test its length. So a JSON document keeps its structure and its plain values, unless
+    its field has a secret's name, and any other string keeps its length.
+    """
+    if not is_secret_field(path):
+        with suppress(ValueError, RecursionError):
+            document = json.loads(text)
+            if isinstance(document, dict | list) and (changed := _without_hidden(document, ())) != document:
+                return json.dumps(changed)
     return "*" * len(text)
 
 
@@ -77,4 +93,4 @@ def _without_hidden(value: Any, path: Path) -> Any:
         return {key: _without_hidden(one, (*path, key)) for key, one in value.items() if may_quote_key(key)}
     if isinstance(value, list):
         return [_without_hidden(one, (*path, n)) for n, one in enumerate(value)]
-    return value if may_quote(str(value), path) else _stand_in(str(value))
+    return value if may_quote(str(value), path) else _stand_in(str(value), path)

@@ -222,6 +222,12 @@ def test_check_that_exits_in_a_trial():
     assert problems_of(content, check)[0].reason == "*** is not https"
 
 
+def test_reason_that_is_stored_in_a_field_with_a_secret_name():
+    """When a reason is stored in `status.credentials.message`, the next reason should be the same."""
+    problem = Problem(("spec", "port"), "80", "the port is reserved, see https://wiki.example.test/ports")
+    assert problems_of({"status": {"credentials": {"message": problem.reason}}}, lambda _: [problem]) == [problem]
+
+
 def test_number_in_an_annotation_with_a_secret_name():
     """When a reason quotes a number from the JSON of an annotation that is called credentials, it should be masked."""
     content, read = noting("annotation", credentials=json.dumps({"pin": "48291736", "url": URL}))
