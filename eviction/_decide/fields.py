@@ -131,7 +131,7 @@ def _step(holder: Any, name: str) -> Any:
     if hasattr(type(holder), "__getitem__"):
         try:
             return holder[name]
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             return None
     return None
 

@@ -52,7 +52,7 @@ async def _schemas(api: Transport, resource: Resource) -> Mapping[str, Any]:
     try:
         async with asyncio.timeout(_WAIT_SECONDS):
             found = await document(api, f"/openapi/v3/{group}/{resource.version}")
-    except (ApiError, TimeoutError):
+    except ApiError, TimeoutError:
         return {}
     return _member(_member(found, "components"), "schemas")
 

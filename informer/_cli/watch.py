@@ -133,7 +133,7 @@ def _is_closed(stream: TextIO) -> bool:
         poll = select.poll()
         poll.register(stream.fileno(), 0)
         return any(events & (select.POLLERR | select.POLLHUP) for _, events in poll.poll(0))
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False  # Windows has no poll(), or the stream has no file descriptor. The next write will fail instead.
 
 

@@ -127,7 +127,7 @@ class OptionalListerWatcher:
 
     async def _follow(
         self, events: AsyncIterator[Event[KubeObject]], options: WatchOptions
-    ) -> AsyncGenerator[Event[KubeObject], None]:
+    ) -> AsyncGenerator[Event[KubeObject]]:
         if options.send_initial_events:
             self._present.begin_list()
         async for event in events:
@@ -139,7 +139,7 @@ class OptionalListerWatcher:
                 self._present.end_list()
             yield event
 
-    async def _poll(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject], None]:
+    async def _poll(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject]]:
         if options.send_initial_events:
             yield Bookmark(self._placeholder_version, initial_events_end=True)
         while True:

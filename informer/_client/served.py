@@ -26,7 +26,7 @@ async def is_cluster_scoped(api: Transport, resource: Resource) -> bool:
     try:
         async with asyncio.timeout(DISCOVERY_SECONDS):
             kinds = _entries(await document(api, f"{root}/{resource.api_version}"), "resources")
-    except (ApiError, TimeoutError):
+    except ApiError, TimeoutError:
         return False
     return any(kind.get("name") == resource.plural and kind.get("namespaced") is False for kind in kinds)
 

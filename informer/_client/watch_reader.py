@@ -52,7 +52,7 @@ class WatchReader:
         self._what = f"watch {self._resource}"
         self._lines = Lines(response, item_decoder.max_object_bytes, self._what)
 
-    async def events(self, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
+    async def events(self, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject]]:
         """Yield the events that match the selection. Call `on_activity` when events arrive, even if all are filtered
         out.
         """

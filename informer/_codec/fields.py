@@ -287,7 +287,7 @@ class Values:
                 self._parts[parent] = _split(value)
             try:
                 value = self._parts[parent][part]
-            except (LookupError, TypeError):
+            except LookupError, TypeError:
                 return None
             parent += (part,)
         return value

@@ -126,7 +126,7 @@ def load_stream(data: bytes | str) -> Iterator[Document]:
     while start := _JSON_START.match(text, offset):
         try:
             value, end = decoder.raw_decode(text, start.end())
-        except (ValueError, RecursionError):  # A YAML flow mapping also starts with a brace.
+        except ValueError, RecursionError:  # A YAML flow mapping also starts with a brace.
             break
         yield Document(line + start[0].count("\n"), value)
         line += text.count("\n", offset, end)
@@ -198,7 +198,7 @@ def _events(text: str) -> Iterator[Any]:
         yield from _naming_odd_spaces(iter(parser.get_event, None), text)
     except yaml.MarkedYAMLError as error:
         failure = _syntax_error(error)
-    except (ValueError, OverflowError):  # The pure Python parser passes an escape such as \UFFFFFFFF to chr().
+    except ValueError, OverflowError:  # The pure Python parser passes an escape such as \UFFFFFFFF to chr().
         failure = _error(parser.get_mark(), "found a number that is out of range")
     else:
         return

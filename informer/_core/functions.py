@@ -22,7 +22,7 @@ def require_takes(function: Callable[..., object] | None, count: int, what: str)
         )
     try:
         signature = inspect.signature(function)
-    except (ValueError, TypeError):  # Some built-in functions have no signature.
+    except ValueError, TypeError:  # Some built-in functions have no signature.
         return
     try:
         signature.bind(*[None] * count)

@@ -239,7 +239,7 @@ def same_content(one: bytes, other: bytes) -> bool:
         if any(_TYPE_MEMBERS.isdisjoint(tree) for tree in trees):
             trees = [{name: value for name, value in tree.items() if name not in _TYPE_MEMBERS} for tree in trees]
         first, second = (raw_json.encode_sorted(tree) for tree in trees)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return first == second
 

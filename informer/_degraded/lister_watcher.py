@@ -344,7 +344,7 @@ class DegradedListerWatcher(Generic[T_co]):
         return self._watch(options)
 
     @asynccontextmanager
-    async def _watch(self, options: WatchOptions) -> AsyncGenerator[AsyncIterator[Event[T_co]], None]:
+    async def _watch(self, options: WatchOptions) -> AsyncGenerator[AsyncIterator[Event[T_co]]]:
         so_far = _ListSoFar(self._quarantine._mark()) if options.send_initial_events else None
         async with self._source.watch(options) as events:
             self._quarantine._log_pending()
@@ -375,7 +375,7 @@ class DegradedListerWatcher(Generic[T_co]):
 
     async def _validate_events(
         self, events: AsyncIterator[Event[KubeObject]], so_far: _ListSoFar | None
-    ) -> AsyncGenerator[Event[T_co], None]:
+    ) -> AsyncGenerator[Event[T_co]]:
         async for event in events:  # no time slicing here, because the consumer yields to the event loop
             if isinstance(event, (Item, Withheld)):  # a tuple, because `A | B` would be rebuilt for each event
                 checked = self._validate(event)

@@ -429,7 +429,7 @@ def _option(kind: str, steps: Steps, words: Iterable[object] = ()) -> CheckOptio
     allow = [word for word in words if isinstance(word, str)]
     try:
         option = CheckOption.of(kind, path_text(steps), allow)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     printable = all(word.isascii() and word.isprintable() and "\\" not in word for word in allow)
     return option if printable and option.check._steps == steps else None

@@ -206,7 +206,7 @@ class ListWatch:
         async with aclosing(self._events(options)) as events:
             yield events
 
-    async def _events(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject], None]:
+    async def _events(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject]]:
         # An overdue watch must fail. A clean end would confirm the cache, so a dead source would be reported as `live`.
         deadline = asyncio.get_running_loop().time() + options.timeout + WATCH_GRACE
         overdue = f"the watch function of {self._resource} did not end after options.timeout ({options.timeout:.0f} s)"

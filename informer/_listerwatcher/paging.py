@@ -46,7 +46,7 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
 
 async def pages(
     source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T], *, name: str = ""
-) -> AsyncGenerator[Page[T], None]:
+) -> AsyncGenerator[Page[T]]:
     """Fetch all pages of a list, starting at `options`, and yield each page after passing its items to `on_item`.
 
     Raises:

@@ -56,7 +56,7 @@ class ClassShape(Shape):
 
         try:
             return self.construct(**arguments)
-        except (MemoryError, RecursionError):
+        except MemoryError, RecursionError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a validator of the class may raise anything
             reason = decode_errors.describe_rejection(error)

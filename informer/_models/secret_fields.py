@@ -65,7 +65,7 @@ class SecretFields:
         """Return the problems of the object `raw` without its secret values."""
         try:
             return without_secrets(problems, self._secrets(self.roots, json.loads(raw), ()))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return [as_secret(problem) if problem.value else problem for problem in problems]
 
     def _secrets(self, positions: Iterable[_Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:

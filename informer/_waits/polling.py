@@ -81,7 +81,7 @@ class PollingFallback:
                 _log.info("a wait lists every %g s, because it cannot watch: %s", POLL_SECONDS, error)
             return None
 
-    async def _poll(self, page: Page[KubeObject], seconds: float) -> AsyncGenerator[Event[KubeObject], None]:
+    async def _poll(self, page: Page[KubeObject], seconds: float) -> AsyncGenerator[Event[KubeObject]]:
         """Yield the content of one list after another as events, and end after `seconds` like a real watch.
 
         The store ignores an item that has not changed, and the deletion of an object that it does not have.

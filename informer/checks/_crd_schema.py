@@ -172,7 +172,7 @@ class SchemaCheck:
         try:
             value = obj.to_dict()
             return without_secrets(problems, _passwords([self._schemas.get(self._version_of(value), {})], value, ()))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return [as_secret(problem) if problem.value else problem for problem in problems]
 
 

@@ -33,7 +33,7 @@ def compiled(pattern: str) -> Pattern:
     """
     try:
         return Pattern(parse(pattern))
-    except (RecursionError, OverflowError):
+    except RecursionError, OverflowError:
         raise ValueError("the pattern is too large") from None
 
 

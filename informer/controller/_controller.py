@@ -380,7 +380,7 @@ class Controller(Runner, Generic[M]):
         except QuarantinedError as error:
             return error.entry
         # If the namespace has not synced yet, its initial list will enqueue the key again.
-        except (NotFoundError, NotFollowedError, NotSyncedError):
+        except NotFoundError, NotFollowedError, NotSyncedError:
             return None
         if isinstance(found, KubeObject):
             return found

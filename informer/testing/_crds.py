@@ -24,7 +24,7 @@ def install(cluster: FakeCluster, name: str, crd: Mapping[str, Any] | None, serv
     """
     try:
         wanted = {} if crd is None else _served_versions(name, crd["spec"])
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return  # the fake validates no values, so a malformed CRD is stored, but it is never established
     present = {resource.version: resource for resource in served if f"{resource.plural}.{resource.group}" == name}
     for version in present.keys() - {resource.version for resource in wanted}:

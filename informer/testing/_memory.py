@@ -270,7 +270,7 @@ class FakeListerWatcher:
 
     async def _events(
         self, watch: _Watch, options: WatchOptions, present: builtins.list[Stored]
-    ) -> AsyncGenerator[Event[KubeObject], None]:
+    ) -> AsyncGenerator[Event[KubeObject]]:
         served, history = self.cluster._table(self._resource)
         time = asyncio.get_running_loop().time
         end = time() + options.timeout

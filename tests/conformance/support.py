@@ -160,7 +160,7 @@ class Scripted:
             self.closed += 1
             await events.aclose()
 
-    async def _events(self, steps: Sequence[Step]) -> AsyncGenerator[Event[KubeObject], None]:
+    async def _events(self, steps: Sequence[Step]) -> AsyncGenerator[Event[KubeObject]]:
         for step in steps:
             if isinstance(step, Silence):
                 await asyncio.Event().wait()

@@ -225,7 +225,7 @@ def _wait(directory: Path, name: str, url: str) -> None:
             opener.open(url, timeout=10).close()
         except HTTPError as error:
             error.close()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             pass
         else:
             return

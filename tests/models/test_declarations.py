@@ -368,7 +368,7 @@ def test_tag_counts_however_its_string_is_escaped():
 
 @attrs.frozen
 class Branch:
-    children: "list[Leaf | Branch]"
+    children: list[Leaf | Branch]
     type: Literal["branch"] | None = None
 
 

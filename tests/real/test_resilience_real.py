@@ -63,7 +63,7 @@ async def insist(cluster: Cluster, method: str, path: str, body: object = None, 
                     return
                 if error.status not in {404, 429, 500, 503, 504}:  # 404 of the whole resource: it has just started
                     raise
-            except (aiohttp.ClientError, OSError):
+            except aiohttp.ClientError, OSError:
                 pass
             else:
                 return

@@ -56,7 +56,7 @@ class Endless:
                 writer.write(self.again)
                 await writer.drain()
                 self.sent += len(self.again)
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.close()

@@ -178,7 +178,7 @@ class Evictor:
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 return await find_pods(self._client, pod.ref.namespace, state.replicas.replacement_selector(pod))
-        except (ApiError, TimeoutError):
+        except ApiError, TimeoutError:
             return None
 
     def _hold_back_if_needed(self, state: NodeState, pod: PodState, listed: list[Pod] | None) -> None:

@@ -117,7 +117,7 @@ async def _request(
         raise ApiError(f"{what}: unreadable answer: {error}", reason="UnreadableAnswer") from None
     try:
         return found, parsedate_to_datetime(reply.headers.get("Date", "")).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return found, time.time()  # without a usable Date header, assume that the two clocks agree
 
 

@@ -159,7 +159,7 @@ def _read_tls(server: URL, options: Mapping[str, Any]) -> TlsSettings:
 def _version(path: str) -> object:
     try:
         status = Path(path).stat()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return status.st_ino, status.st_mtime_ns, status.st_size
 

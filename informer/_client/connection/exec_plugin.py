@@ -83,7 +83,7 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
         raise user.error(f"{what} failed with exit code {code}; see its message on stderr, and log in again")
     try:
         answer = _decode(output.removeprefix(codecs.BOM_UTF8))
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         raise user.error(f"{what} printed no valid ExecCredential; run it by hand to see its output") from None
     status = answer.status
     if answer.api_version != plugin.api_version:

@@ -162,6 +162,6 @@ def _members(body: bytes) -> Mapping[str, Any]:
     """Parse a response body as JSON, or else as the URL-encoded form that some providers send."""
     try:
         found = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return dict(parse_qsl(body.decode(errors="replace")))
     return found if isinstance(found, dict) else {}

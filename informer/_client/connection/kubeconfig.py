@@ -324,7 +324,7 @@ def _load(path: str) -> _File | None:
     """
     try:
         text = _read(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, ValueError) as error:
         raise plain_config_error(_cannot_read("the kubeconfig", _show(path), error)) from None

@@ -104,7 +104,7 @@ class Tls:
             self.context.names = {find_server(cluster).raw_host: cluster.tls_server_name}
             try:
                 self.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname=cluster.tls_server_name)
-            except (ValueError, TypeError, OSError):
+            except ValueError, TypeError, OSError:
                 raise cluster.error("tls-server-name is not a host name; correct the field") from None
         if cluster.insecure_skip_tls_verify and authority is not None:
             raise cluster.error(f"insecure-skip-tls-verify would disable {authority.name}; remove one of them")
@@ -119,7 +119,7 @@ class Tls:
                     self.context.load_verify_locations(cadata=authority.content.decode("ascii", errors="ignore"))
                 else:
                     self.context.load_verify_locations(self.paths[0])
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 problem = f"{authority.name} holds no PEM certificate; get it again"
                 raise cluster.error(problem) from None
 

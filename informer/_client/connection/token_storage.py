@@ -86,7 +86,7 @@ async def _try_for(seconds: float, lock: Callable[[], None]) -> None:
     for _ in range(int(seconds / 0.05)):
         try:
             return lock()
-        except (BlockingIOError, FileExistsError):
+        except BlockingIOError, FileExistsError:
             await asyncio.sleep(0.05)
         except OSError:
             break
@@ -143,7 +143,7 @@ def _with_tokens(content: bytes, user: str, tokens: Mapping[str, str], in_place_
         config = document["users"][position]["user"]["auth-provider"]["config"]
         if str(config["refresh-token"]) != in_place_of:
             return None
-    except (LookupError, TypeError, StopIteration):
+    except LookupError, TypeError, StopIteration:
         return None
     config.update(tokens)
     with suppress(LookupError, ValueError, yaml.YAMLError):

@@ -26,6 +26,6 @@ def claims(token: str) -> dict[str, object]:
     """Return the claims of a JWT without verifying it, or an empty dict for any other token."""
     try:
         found = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
-    except (LookupError, ValueError, RecursionError):
+    except LookupError, ValueError, RecursionError:
         return {}
     return found if isinstance(found, dict) else {}

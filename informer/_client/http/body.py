@@ -190,7 +190,7 @@ class Lines:
             async with portable(asyncio.timeout(timeouts.ERROR_BODY)):
                 with errors_as_api_error(self._what, 0):
                     await LimitedBody(self._response, max(0, ERROR_BYTES - len(body))).read_into(body)
-        except (TimeoutError, ApiError):
+        except TimeoutError, ApiError:
             pass  # The part that has arrived may be enough to explain the error.
         return bytes(body[:ERROR_BYTES])
 

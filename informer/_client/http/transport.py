@@ -263,7 +263,7 @@ def _retry_after(headers: Mapping[str, str]) -> float | None:
         return float(text[:9])
     try:
         seconds = (parsedate_to_datetime(text) - parsedate_to_datetime(headers.get("Date", ""))).total_seconds()
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None
     return max(0.0, seconds)
 
@@ -279,7 +279,7 @@ async def _read_some(response: Any) -> bytes:
     try:
         async with portable(asyncio.timeout(timeouts.ERROR_BODY)):
             await LimitedBody(response, ERROR_BYTES).read_into(body)
-    except (TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError):
+    except TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError:
         pass
     return bytes(body)
 

@@ -103,7 +103,7 @@ class PydanticShape(Shape):
                 with suppress(ValueError):  # the slow path may still accept the object, or will explain why not
                     return self._validate_json(raw)
             value, errors, overlooked = self._read_slowly(raw, path)
-        except (MemoryError, RecursionError):
+        except MemoryError, RecursionError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
             problems.append(object_problem(raw, path, decode_errors.describe_bug(error)))

@@ -42,7 +42,7 @@ class Precheck:
             self._is_outdated = False
         try:
             self._decode(raw)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             self._failures += 1
             return False
         return True

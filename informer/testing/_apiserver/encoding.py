@@ -75,7 +75,7 @@ def encode_metadata(obj: bytes) -> bytes:
     """Convert an encoded object to a `PartialObjectMetadata`. Bytes without metadata are returned unchanged."""
     try:
         metadata = json.loads(obj)["metadata"]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return obj
     head = encode({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1"})
     return head[:-1] + b"," + encode_built_in({"metadata": metadata})[1:]

@@ -48,7 +48,7 @@ def initial_status(resource: Resource, obj: Mapping[str, Any]) -> Mapping[str, A
 def _of_pod(spec: Mapping[str, Any], created: str) -> Mapping[str, Any]:
     try:
         status: dict[str, Any] = {"phase": "Pending", "qosClass": _qos_class(spec)}
-    except (AttributeError, TypeError, ValueError):  # the fake validates no schema, so the spec may be malformed
+    except AttributeError, TypeError, ValueError:  # the fake validates no schema, so the spec may be malformed
         return {"phase": "Pending"}
     if spec.get("schedulingGates"):
         gated = {

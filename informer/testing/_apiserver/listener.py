@@ -175,7 +175,7 @@ class Site:
                 await self.answer(exchange)
             except StatusError as error:
                 await exchange.refuse(error)
-            except (Ended, ConnectionError):
+            except Ended, ConnectionError:
                 raise
             except Exception as error:
                 _log.exception("answering %s %s failed", exchange.request.method, exchange.request.path)

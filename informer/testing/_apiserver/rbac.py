@@ -82,7 +82,7 @@ def _for_owner_references(
             continue
         try:
             references = _owner_references(json.loads(request.body))
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             continue
         for reference in references:
             group = reference.get("apiVersion", "").rpartition("/")[0]

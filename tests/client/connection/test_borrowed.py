@@ -35,7 +35,7 @@ async def ask_official(client):
     def ask():
         try:
             kubernetes.client.CoreV1Api(client).list_namespace(_request_timeout=60)
-        except (urllib3.exceptions.HTTPError, kubernetes.client.ApiException):
+        except urllib3.exceptions.HTTPError, kubernetes.client.ApiException:
             return False
         finally:
             client.rest_client.pool_manager.clear()

@@ -180,7 +180,7 @@ class Writer:
         """
         try:
             response = await self._request(resource, key, request)
-        except (ApiError, asyncio.CancelledError):  # the caller's time limit arrives as a cancellation
+        except ApiError, asyncio.CancelledError:  # the caller's time limit arrives as a cancellation
             self.count(resource, request.verb, "refused")
             raise
         self.count(resource, request.verb, "sent")

@@ -144,7 +144,7 @@ class Apply(Verb):
     async def _would_reject(self, obj: KubeObject) -> bool:
         try:
             await self._require_appliable(obj)
-        except (ValueError, RetryError):
+        except ValueError, RetryError:
             return True
         return False
 
