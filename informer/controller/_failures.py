@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from inspect import isawaitable
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from eviction import Requeue
 from informer._core.errors import ApiError, NotSyncedError, is_gone
+from informer._core.resource import Resource
 from informer.controller._leaderelection.elector import NotLeaderError
 
 T = TypeVar("T")
@@ -75,6 +76,39 @@ class DeletedError(ApiError):
 def replaced(what: str) -> DeletedError:
     """Return the 409 error for an object that was deleted and recreated under the same name."""
     return DeletedError(f"{what} was deleted and created again", status=409, reason="Conflict")
+
+
+class Refusal(NamedTuple):
+    """Why the library leaves an object unchanged, in a form that an Event may show.
+
+    Attributes:
+        resource: The resource of the object.
+        key: The key of the object.
+        phrase: A constant that completes a sentence about the object, such as "belongs to someone else".
+    """
+
+    resource: Resource
+    key: str
+    phrase: str
+
+    def error(self, message: str) -> ValueError:
+        """Return a plain `ValueError` that carries this refusal. Only the log shows the message."""
+        error = ValueError(message)
+        vars(error)["_refusal"] = self
+        return error
+
+    @staticmethod
+    def of(error: Exception) -> Refusal | None:
+        """Return the refusal that an exception carries. The caller's own exception has none, whatever it wraps."""
+        refusal = vars(error).get("_refusal")
+        return refusal if isinstance(refusal, Refusal) else None
+
+    def event_text(self, subject_namespace: str) -> str:
+        """Describe the refusal for an Event about an object of a namespace, without a name from any other namespace."""
+        namespace, _, name = self.key.rpartition("/")
+        if namespace == (subject_namespace or "default"):  # which holds the Events of cluster-scoped objects
+            return f"{self.resource} {name} {self.phrase}"
+        return f"one of the {self.resource} {self.phrase}"
 
 
 def is_namespace_terminating(error: Exception) -> bool:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
-from informer.controller._failures import RetryError, is_expected
+from informer.controller._failures import Refusal, RetryError, is_expected
 from informer.controller._writes.events import RECONCILE_FAILED, Trouble
 from informer.controller._writes.reconcile_writer import Reconciled
 
@@ -61,7 +61,8 @@ class FailingKeys:
     def on_failure(self, key: str, reconciled: Reconciled | None, error: Exception) -> None:
         """Start or continue the series of a key. A recreated object starts a new one."""
         self._clock = asyncio.get_running_loop().time
-        failure = _Failure(self._clock(), reconciled, "" if isinstance(error, RetryError) else _describe(error))
+        cause = "" if isinstance(error, RetryError) else _describe(error, reconciled)
+        failure = _Failure(self._clock(), reconciled, cause)
         earlier = self._failures.get(key)
         if earlier is not None and earlier.uid == failure.uid:
             failure = failure._replace(since=earlier.since)
@@ -103,9 +104,12 @@ class FailingKeys:
                 )
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: Exception, reconciled: Reconciled | None) -> str:
     """Describe an exception without its text, which may quote a Secret to anyone who can read Events."""
     name = type(error).__name__
+    refusal = Refusal.of(error)
+    if refusal and reconciled:
+        return f"{name} ({refusal.event_text(reconciled.object.namespace)})"
     return f"{name} (HTTP {error.status})" if isinstance(error, ApiError) and error.status else name
 
 

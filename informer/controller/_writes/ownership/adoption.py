@@ -14,7 +14,7 @@ from typing import NoReturn
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import RetryError
+from informer.controller._failures import Refusal, RetryError
 from informer.controller._writes.managed_fields import applied_fields, owner_uids
 from informer.controller._writes.ownership.owner_references import (
     Reference,
@@ -195,7 +195,9 @@ async def _reject_controlled(
     reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, controller: Reference
 ) -> NoReturn:
     await require_no_earlier_owner(reconcile, resource, obj)
-    raise ValueError(f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}")
+    raise Refusal(resource, obj.key, "belongs to another controller").error(
+        f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}"
+    )
 
 
 async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:

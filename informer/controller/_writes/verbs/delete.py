@@ -15,6 +15,7 @@ from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
+from informer.controller._failures import Refusal
 from informer.controller._writes.ownership import adoption, omitted_parents
 from informer.controller._writes.reconcile_writer import ORPHAN, ReconcileWriter
 from informer.controller._writes.record.fights import WriteFight
@@ -102,7 +103,7 @@ class Delete(Verb):
             _log.info(text, self.reconcile.controller, self.reconcile.key, self.resource, self.key, extra=extra)
             return self._stub("")
         await adoption.require_no_earlier_owner(self.reconcile, self.resource, live)
-        raise ValueError(
+        raise Refusal(self.resource, self.key, "belongs to someone else").error(
             f"{self.resource} {self.key} belongs to someone else, so it is not deleted."
             " Pass foreign=False to leave such an object without an error, or foreign=True to delete it"
         )
