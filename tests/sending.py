@@ -7,7 +7,7 @@ from typing import Any
 
 from informer import Resource
 from informer._cli import resource_names
-from informer._client.http import transport
+from informer._client.http import streaming
 from informer._client.http.api_client import find_api_client
 from informer._client.http.single_request import request as single_request
 
@@ -23,8 +23,8 @@ async def send(client: object, method: str, path: str, **options: Any) -> Any:
 
 
 def get(client: object, *arguments: Any, **options: Any) -> AbstractAsyncContextManager[Any]:
-    """Call `transport.get`."""
-    return transport.get(find_api_client(client), *arguments, **options)
+    """Call `streaming.get`."""
+    return streaming.get(find_api_client(client), *arguments, **options)
 
 
 async def resolve(client: object, name: str, **options: Any) -> Resource:

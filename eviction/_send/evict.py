@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from eviction._decide.departures import Triage
     from eviction._decide.status import Answer
     from eviction._send.leaving import LeavingPods
-    from informer._client.http.base import Transport
+    from informer._client.http.transport import Transport
 
 _REQUEST_SECONDS: Final = 30.0
 

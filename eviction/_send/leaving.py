@@ -22,7 +22,7 @@ from eviction._decide.requeue import Requeue, soonest
 from eviction._send import request
 
 if TYPE_CHECKING:
-    from informer._client.http.base import Transport
+    from informer._client.http.transport import Transport
 
 _LOOKUP_SECONDS: Final = 5.0
 

@@ -19,9 +19,9 @@ from eviction._decide.pods import FINISHED, PodRef
 from eviction._decide.refusal import FOREIGN_JSON, WEB_PAGE, Refusal, RefusalKind, classify, classify_refusal
 from eviction._decide.status import Answer, read_response
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import Transport
 from informer._client.http.redirects import RedirectedError
 from informer._client.http.single_request import Reply, exchange
+from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError
 from informer._core.portable_timeout import portable
 

@@ -11,7 +11,7 @@ from typing import Any
 from informer import checks
 from informer._cli.errors import CommandError, explain, one_line
 from informer._client.discovery import document
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._codec import kube_yaml
 from informer._core.errors import ApiError
 from informer._core.resource import Resource

@@ -12,7 +12,7 @@ from typing import Any
 from attrs import evolve
 
 from informer._client.discovery import document
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._codec.fields import Steps
 from informer._core.errors import ApiError
 from informer._core.resource import Resource

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from informer._cli.errors import CommandError, one_line
 from informer._client.discovery import Discovery, Kind
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.resource import Resource
 
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?")

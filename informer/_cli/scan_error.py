@@ -20,11 +20,12 @@ from informer._cli.resource_names import resolve
 from informer._cli.target import cluster_name, kubectl_hint, print_report
 from informer._client.connection import open_sender
 from informer._client.discovery import Discovery, Kind
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError
 from informer._core.problems import excerpt, path_text
 from informer._core.resource import Resource, built_in_kind
+from informer._core.structural_schema import Schema
 from informer._degraded.scan import ScanReport
 from informer._diagnosis import mentions
 from informer._diagnosis.clues import Clues
@@ -37,7 +38,6 @@ from informer._diagnosis.survey import Diagnosis, Survey, diagnose
 from informer._listerwatcher.storage_errors import is_storage_error
 from informer.checks._by_name import CheckOption
 from informer.checks._crd_schema import version_schema
-from informer.checks._pruning import Schema
 
 
 async def run(options: argparse.Namespace) -> int:

@@ -20,8 +20,8 @@ from attrs import Factory, define, evolve, frozen
 
 from informer._cli.errors import CHUNK_SIZE_ADVICE, may_need_smaller_pages, one_line
 from informer._client.discovery import Discovery
-from informer._client.http.base import Transport
 from informer._client.http.single_request import request
+from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.resource import Resource
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from attrs import define, field, frozen
 
-from informer._client.http.base import Transport
+from informer._client.http.api_errors import status_error
 from informer._client.http.single_request import request
-from informer._client.http.transport import status_error
+from informer._client.http.transport import Transport
 from informer._codec import raw_json
 from informer._core.errors import ApiError
 from informer._core.resource import Resource

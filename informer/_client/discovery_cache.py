@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from attrs import Factory, define
 
 from informer._client.discovery import Discovery, Kind
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.errors import ApiError
 
 KEEP_SECONDS = 300.0

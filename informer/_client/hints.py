@@ -16,7 +16,7 @@ from contextlib import suppress
 from attrs import define, field, frozen
 
 from informer._client.discovery import Discovery, Kind
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.errors import ApiError
 from informer._core.portable_timeout import portable
 from informer._core.problems import excerpt

@@ -17,7 +17,7 @@ import re
 from collections.abc import Awaitable, Callable
 
 from informer._client.decoder import ItemDecoder, call_aside
-from informer._client.http import transport
+from informer._client.http import api_errors
 from informer._client.http.body import item_too_large
 from informer._codec import brackets, raw_json
 from informer._core._aio import TimeSlice
@@ -181,7 +181,7 @@ class ListReader:
             if scanner.find_end(self._buffer, until):
                 return scanner.at
             if scanner.at > (limit := self._decoder.max_object_bytes):
-                raise item_too_large(f"{self._what}: an item", limit, self._copy(transport.ERROR_BYTES))
+                raise item_too_large(f"{self._what}: an item", limit, self._copy(api_errors.ERROR_BYTES))
             if until >= len(self._buffer) and not await self._more():
                 raise brackets.ScanError("the brackets do not match")
             if self._time_slice.expired():
@@ -219,8 +219,8 @@ class ListReader:
     def _require_list(self, body: raw_json.ListBody) -> None:
         """Raise an ApiError if a 200 response is not a list. If it is a `Status`, the error reports that `Status`."""
         if body.kind == "Status":
-            answer = self._copy(transport.ERROR_BYTES)
-            raise transport.status_error(self._what, 200, answer, {}, sensitive=self._decoder.resource.sensitive)
+            answer = self._copy(api_errors.ERROR_BYTES)
+            raise api_errors.status_error(self._what, 200, answer, {}, sensitive=self._decoder.resource.sensitive)
         table = body.kind == "Table" and body.api_version.startswith("meta.k8s.io/")
         if table or (body.items is None and not body.kind.endswith("List")):
             what = f"a {body.kind:.100}" if body.kind else "an object without a kind"

@@ -18,10 +18,10 @@ from typing import Any
 from attrs import evolve
 
 from informer._client.decoder import ItemDecoder
-from informer._client.http import credentials, transport
+from informer._client.http import credentials, streaming
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import CallsApi, Transport
 from informer._client.http.body import READ_AHEAD, Body, has_overflowed
+from informer._client.http.transport import CallsApi, Transport
 from informer._client.list_reader import ListReader
 from informer._client.selection import KindFilter, Selection
 from informer._client.shard import Shard, require_shard
@@ -256,7 +256,7 @@ class ApiListerWatcher:
         headers = {"Accept": accept, "Accept-Encoding": "identity", **_NO_REUSE}
         async with self._get("watch", query, first_byte=options.request_timeout, headers=headers) as response:
             with (
-                transport.deadline(response, options.timeout + timeouts.WATCH_GRACE, f"watch {self._resource}"),
+                streaming.deadline(response, options.timeout + timeouts.WATCH_GRACE, f"watch {self._resource}"),
                 _counted(self._api) as other_watches,
             ):
                 listener = activity.listener()
@@ -283,7 +283,7 @@ class ApiListerWatcher:
         what = f"{verb} {self._resource}"
         token = self._api.token_fingerprint()
         try:
-            async with transport.get(
+            async with streaming.get(
                 self._api,
                 self._path,
                 query,

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from attrs import Factory, define, evolve
 
 from informer._client.hints import NotServedHint, similar_plural
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._client.served import (
     DISCOVERY_SECONDS,

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from informer._client.discovery import CRDS, document
-from informer._client.http.base import Transport
 from informer._client.http.single_request import request
+from informer._client.http.transport import Transport
 from informer._core.errors import ApiError, is_gone
 from informer._core.resource import Resource
 from informer._listerwatcher import timeouts

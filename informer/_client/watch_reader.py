@@ -10,7 +10,7 @@ from typing import Any
 
 from informer._client import decoder
 from informer._client.decoder import ItemDecoder, has_usable_key
-from informer._client.http import transport
+from informer._client.http import api_errors
 from informer._client.http.batching import Batching
 from informer._client.http.body import Lines
 from informer._client.selection import UNDECIDED, KindFilter, Selection
@@ -122,7 +122,7 @@ class WatchReader:
 
     def _refusal(self, body: bytes) -> ApiError:
         response, sensitive = self._response, self._resource.sensitive
-        return transport.status_error(self._what, response.status, body, response.headers, sensitive=sensitive)
+        return api_errors.status_error(self._what, response.status, body, response.headers, sensitive=sensitive)
 
     def _event(self, kind: str, raw: bytes) -> Event[KubeObject] | None:
         match kind:
@@ -147,7 +147,7 @@ class WatchReader:
                 status = raw_json.read_status(raw, expected=True)
                 if status is None:
                     raise ApiError(f"{self._what}: an ERROR event without a Status", status=500)
-                raise transport.from_status(self._what, status, sensitive=self._resource.sensitive)
+                raise api_errors.from_status(self._what, status, sensitive=self._resource.sensitive)
             case _:
                 _log.warning("%s: ignoring a watch event of the unknown type %.40r", self._resource, kind)
                 return None

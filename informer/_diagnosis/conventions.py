@@ -9,8 +9,8 @@ import re
 from collections.abc import Sequence
 from typing import TypeAlias
 
+from informer._core.structural_schema import Schema
 from informer.checks._crd_schema import INT_OR_STRING, schema_at, types_of
-from informer.checks._pruning import Schema
 
 Names: TypeAlias = Sequence[str | int | None]
 

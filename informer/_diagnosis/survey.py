@@ -20,6 +20,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Path, Problem
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
+from informer._core.structural_schema import Schema
 from informer._degraded.scan import ScanReport, scan
 from informer._diagnosis.clues import Clues
 from informer._diagnosis.evidence import About, Evidence
@@ -27,7 +28,6 @@ from informer._diagnosis.findings import DOUBTS, Finding, Verdict
 from informer._diagnosis.suspects import Stance, SuspectField, Suspects, Trail, schema_of, values_at
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 from informer.checks._by_name import CheckOption
-from informer.checks._pruning import Schema
 
 # With these limits, the search for one error keeps fewer objects in memory than one LIST page of 500.
 _SAMPLE = 100

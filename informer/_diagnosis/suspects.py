@@ -17,6 +17,7 @@ from informer._codec import fields
 from informer._codec.fields import Found, Steps
 from informer._codec.raw_json import DECODE_ERRORS
 from informer._core.problems import Path
+from informer._core.structural_schema import Schema
 from informer._diagnosis import conventions
 from informer._diagnosis.clues import Clues
 from informer.checks import _formats as formats
@@ -24,7 +25,6 @@ from informer.checks import _openapi_formats as openapi_formats
 from informer.checks import _patterns as patterns
 from informer.checks._by_name import KINDS
 from informer.checks._crd_schema import schema_at, types_of
-from informer.checks._pruning import Schema
 
 _TYPES = {b'"': "string", b"{": "object", b"[": "array", b"t": "boolean", b"f": "boolean", b"n": "null"}
 _OPENINGS = {"string": b'"', "number": b"-0123456789", "boolean": b"tf", "null": b"n"}

@@ -12,7 +12,7 @@ from attrs import evolve, fields_dict, frozen
 
 from informer._client.hints import NotServedHint
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import CallsApi
+from informer._client.http.transport import CallsApi
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._client.optional import OptionalListerWatcher
 from informer._client.shard import Shard, require_shard

@@ -24,7 +24,7 @@ from attrs import frozen
 from informer._cache.failure_log import describe
 from informer._cache.reflector import BUGS
 from informer._client.hints import NotServedHint
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core import logs
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated

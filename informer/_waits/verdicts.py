@@ -13,7 +13,7 @@ from typing import Any, TypeVar, overload
 from attrs import define, evolve
 
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import CallsApi
+from informer._client.http.transport import CallsApi
 from informer._core.errors import QuarantinedError, WaitError
 from informer._core.functions import require_takes
 from informer._core.hidden_variables import hiding_variables

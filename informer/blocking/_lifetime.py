@@ -24,7 +24,7 @@ from weakref import WeakSet
 
 from informer._cache.handlers import Handler
 from informer._client.connection.borrowed import Borrowed
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.errors import InformerError, SyncError
 from informer._core.loop_thread import CLEANUP_SECONDS, CallBack, LoopThread, wait_for_thread
 from informer._informers.factory import InformerFactory

@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar, overload
 
-from informer._client.http.base import CallsApi
+from informer._client.http.transport import CallsApi
 from informer._core.loop_thread import CallBack
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource

@@ -28,8 +28,9 @@ from informer._codec.fields import Steps
 from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
+from informer._core.structural_schema import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema
 from informer.checks import _openapi_formats as openapi_formats
-from informer.checks._pruning import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema, prune_and_default
+from informer.checks._pruning import prune_and_default
 
 if TYPE_CHECKING:
     from informer.checks._patterns import Pattern

@@ -7,19 +7,12 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any
 
 from attrs import frozen
 
 from informer._core.problems import Path
-
-Schema: TypeAlias = Mapping[str, Any]
-
-EMBEDDED: Final = "x-kubernetes-embedded-resource"
-PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
-ANYTHING: Final[Schema] = {PRESERVE: True}
-OBJECT_MEMBERS: Final[Mapping[str, Schema]] = dict.fromkeys(("apiVersion", "kind", "metadata"), ANYTHING)
-"""The fields that every object and every embedded resource has, whatever its schema says about them."""
+from informer._core.structural_schema import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema
 
 
 @frozen

@@ -25,8 +25,8 @@ from attrs import evolve
 from informer._client.announcements import listening
 from informer._client.connection import open_lazy_client
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import CallsApi, Transport
 from informer._client.http.lazy_client import LazyTransport
+from informer._client.http.transport import CallsApi, Transport
 from informer._core import logs
 from informer._core._aio import plain
 from informer._core.arguments import require_string, wrong_type

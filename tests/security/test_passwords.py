@@ -23,7 +23,7 @@ from informer import (
 )
 from informer._cli.main import execute
 from informer._cli.parser import parse
-from informer._client.http.transport import status_error
+from informer._client.http.api_errors import status_error
 from informer.controller import Manager
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, make

@@ -22,9 +22,9 @@ from eviction._decide.status import MAX_RETRY_AFTER
 from eviction._drains.objects import NODES, PODS, Node, Pod, PodList, decode_pod, require_node_name
 from eviction._send.request import delete_pod, post_eviction
 from informer._client.announcements import Announcement, announce
-from informer._client.http.base import Transport
+from informer._client.http.api_errors import errors_as_api_error
 from informer._client.http.single_request import exchange
-from informer._client.http.transport import errors_as_api_error
+from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject

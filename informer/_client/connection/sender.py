@@ -15,8 +15,8 @@ import aiohttp
 
 from informer._client.connection.login import Login
 from informer._client.connection.session import Session, Source
-from informer._client.http.base import SESSION_CLOSED, Request, Transport, without_user
 from informer._client.http.tracebacks import without_credentials
+from informer._client.http.transport import SESSION_CLOSED, Request, Transport, without_user
 
 # The same limit as kubernetes-asyncio's. Lists and watches do not count against it: see `http/pool.py`.
 _MAX_CONNECTIONS = 100

@@ -17,7 +17,7 @@ from informer._client.connection.tls import NamingContext
 from informer._client.connection.tokens import basic
 from informer._client.http import redirects
 from informer._client.http.body import READ_AHEAD
-from informer._client.http.transport import transport_of
+from informer._client.http.streaming import transport_of
 from informer._core.portable_timeout import portable
 
 

@@ -19,9 +19,9 @@ from weakref import WeakKeyDictionary
 
 from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
-from informer._client.http.base import SESSION_CLOSED, CallsApi, Request, Transport, without_user
 from informer._client.http.credentials import NoFreshTokenError, fresh_token
 from informer._client.http.tracebacks import without_credentials
+from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
 
 if TYPE_CHECKING:
     import aiohttp

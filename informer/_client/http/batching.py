@@ -10,7 +10,7 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from informer._client.http.transport import socket_of, transport_of
+from informer._client.http.streaming import socket_of, transport_of
 from informer._core._aio import begin_common_slice
 
 BUSY_RATE = 200

@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from informer._client.http import disconnects
+from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error
 from informer._client.http.batching import Batching
 from informer._client.http.limited import LimitedBody
-from informer._client.http.transport import ERROR_BYTES, errors_as_api_error, transport_of
+from informer._client.http.streaming import transport_of
 from informer._core.errors import ApiError, ItemTooLargeError
 from informer._core.portable_timeout import portable
 from informer._listerwatcher import timeouts

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from informer._client.http.api_client import ApiClientTransport
-from informer._client.http.base import CallsApi, Request, Transport
+from informer._client.http.transport import CallsApi, Request, Transport
 
 if TYPE_CHECKING:
     import aiohttp

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from attrs import Factory, define
 
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 
 _LISTS_AT_ONCE = 100
 """The limit on concurrent lists for each pool. It also paces TLS handshakes, as a watch reuses its list's connection.

@@ -10,9 +10,9 @@ from typing import Any
 
 from attrs import frozen
 
-from informer._client.http import credentials, disconnects, transport
-from informer._client.http.base import Transport
+from informer._client.http import api_errors, credentials, disconnects
 from informer._client.http.limited import LimitedBody
+from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError
 from informer._core.portable_timeout import portable
 from informer._listerwatcher import timeouts
@@ -39,7 +39,7 @@ class Reply:
         content = self.content or b""
         if 200 <= self.status < 300:
             return content
-        raise transport.status_error(what, self.status, content, self.headers, sensitive=sensitive, path=path)
+        raise api_errors.status_error(what, self.status, content, self.headers, sensitive=sensitive, path=path)
 
 
 async def request(
@@ -71,7 +71,7 @@ async def request(
         AnswerTooLargeError: A successful response is larger than `RESPONSE_BYTES`.
     """
     what = f"{method} {path}"
-    with transport.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
+    with api_errors.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
         reply = await exchange(
             api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
         )
@@ -131,6 +131,6 @@ async def _read(response: Any, what: str) -> bytes | None:
         response.close()
         if response.status < 300 or not isinstance(error, Exception):
             raise
-        return bytes(content[: transport.ERROR_BYTES]) if isinstance(error, AnswerTooLargeError) else None
+        return bytes(content[: api_errors.ERROR_BYTES]) if isinstance(error, AnswerTooLargeError) else None
     response.release()
     return bytes(content)

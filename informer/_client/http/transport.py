@@ -1,316 +1,211 @@
-"""Sends the streaming GET of a list or watch, enforces its timeouts, and turns every failure into an ApiError.
+"""`Transport`, the only form in which the library holds a client behind its public entry points.
 
-aiohttp is imported inside the functions, because that takes 0.1 s, which `import informer` should not pay. A caller
-that has an `ApiClient` has already imported it.
+`ApiClientTransport` in `api_client.py` adapts the caller's `ApiClient`, and `Sender` in `connection/sender.py` uses the
+library's own session. `LazyTransport` in `lazy_client.py` starts as the second and can become the first.
 """
 
 from __future__ import annotations
 
-import asyncio
-import errno
+import math
 import re
-import socket
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
-from email.utils import parsedate_to_datetime
-from typing import Any
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from informer._client.http import api_client, disconnects, pool
-from informer._client.http.base import MalformedResponseError, Transport
-from informer._client.http.limited import LimitedBody
-from informer._client.http.redirects import RedirectedError
-from informer._client.http.server_messages import (
-    DENIAL,
-    NOT_SHOWN,
-    one_line,
-    without_hidden_keys,
-    without_sensitive_values,
-    without_values,
-)
-from informer._client.http.strict_errors import unknown_fields_in
-from informer._codec import raw_json
-from informer._core.errors import AnswerTooLargeError, ApiError, describe_response
-from informer._core.portable_timeout import portable
-from informer._core.quoting import unquoted
-from informer._listerwatcher import timeouts
+from attrs import frozen
 
-ERROR_BYTES = 256 << 10
-"""The maximum number of bytes that are read from the error response to a list or watch. A `Status` can have 100 long causes."""
-_REASON_CHARACTERS = 100
-_MESSAGE = re.compile(r'"message":\s*("[^"\\]*+(?:\\.[^"\\]*+)*+)')
+from informer._client.http import redirects
+from informer._client.http.server_warnings import log_warnings
+from informer._client.http.tracebacks import without_credentials
+from informer._core import logs
 
-_ADVICE_BY_ERRNO = {
-    errno.EMFILE: "; each watch needs one, so raise `ulimit -n`",
-    errno.ECONNREFUSED: "; check that the API server is running, and that the kubeconfig has the right address",
-}
+if TYPE_CHECKING:
+    import aiohttp
+
+SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
+"""aiohttp raises one of these if its session is closed before a request gets a connection. That is not a bug if the
+client was closed, or if its session was replaced to load a new certificate.
+"""
 
 
-@contextmanager
-def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
-    """Convert the client's exceptions into an ApiError that starts with `what`.
+class CallsApi(Protocol):
+    """The interface that the library needs from a client.
 
-    A timeout's message quotes `seconds`.
+    Both `kubernetes_asyncio.client.ApiClient` and `kubernetes.aio.client.ApiClient` implement it.
     """
-    import aiohttp  # noqa: PLC0415 - see the module's docstring
 
-    try:
-        yield
-    except aiohttp.ServerTimeoutError as error:
-        hint = "the server cannot be reached, or other requests hold all connections of the client"
-        message = f"{what}: no connection within {timeouts.CONNECT:g} s ({hint}): {_describe(error)}"
-        raise ApiError(message, reason="Timeout") from error
-    except TimeoutError as error:
-        raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
-    except MalformedResponseError as error:
-        raise ApiError(f"{what}: {error}", reason="ConnectionError") from None
-    except aiohttp.ClientResponseError as error:
-        # Do not chain the cause. It shows the response headers, in which a proxy may echo the client's credentials.
-        raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from None
-    except aiohttp.ClientPayloadError:
-        # aiohttp's message is not used, because it mentions a 400 that the server never sent, and can quote the body.
-        cause = aiohttp.ClientPayloadError("the body is incomplete or malformed")
-        raise ApiError(f"{what}: the connection broke in the middle of the answer", reason="ConnectionError") from cause
-    except (aiohttp.ClientError, OSError) as error:
-        fix = _ADVICE_BY_ERRNO.get(getattr(error, "errno", 0), "")
-        raise ApiError(f"{what}: {_describe(error)}{fix}", reason="ConnectionError") from error
-    except ApiError:
-        raise
-    except RedirectedError as error:
-        raise ApiError(f"{what}: {one_line(str(error))}", status=error.status, reason="Redirected") from None
-    except Exception as error:
-        if (refused := api_client.refusal(error)) is None:
-            raise
-        raise status_error(what, refused[0], b"", refused[1]) from error
+    async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Send one request with the client's own authentication, proxy and TLS settings."""
+        ...
 
 
-@asynccontextmanager
-async def get(
-    api: Transport,
-    path: str,
-    query: Mapping[str, str],
-    *,
-    what: str,
-    first_byte: float,
-    headers: Mapping[str, str],
-    sensitive: bool = False,
-) -> AsyncIterator[Any]:
-    """Send a GET, and yield the response if its status is 200. On exit, close the connection unless it was fully read.
+class MalformedResponseError(ConnectionError):
+    """aiohttp could not parse the response as HTTP."""
 
-    A redirect is an error. An API server never redirects a list or watch, so the target is a proxy's login page or a
-    hijacked address. It must neither receive the request's credentials nor supply the cache's content.
 
-    The timeouts use our own timers, because aiohttp's `sock_read` timeout does not fire in every connection state.
+@frozen(repr=False)  # No repr, because the body may be a Secret.
+class Request:
+    """The arguments of `Transport.send`."""
 
-    Raises:
-        ApiError: The status is not 200, the response did not start within `first_byte` seconds, or the connection
-            failed.
+    method: str
+    path: str
+    query: Mapping[str, str]
+    headers: Mapping[str, str]
+    timeout: aiohttp.ClientTimeout | float | None
+    body: object
+
+
+class Transport(ABC):
+    """Sends the library's requests to one API server, with one client's credentials."""
+
+    @property
+    @abstractmethod
+    def server(self) -> str:
+        """The URL of the server without any user name and password, or an empty string if it is unknown."""
+
+    @property
+    @abstractmethod
+    def namespace(self) -> str:
+        """The namespace of the kubeconfig context or the pod, or an empty string if it is unknown."""
+
+    @property
+    @abstractmethod
+    def connector(self) -> aiohttp.BaseConnector | None:
+        """The connection pool that the next request will use, or None if the client does not expose one."""
+
+    @property
+    def pool_size(self) -> float:
+        """The limit on connections that the caller has configured, or infinity."""
+        return math.inf
+
+    @property
+    def identity(self) -> object:
+        """The key for state that is kept per client. All transports that adapt the same `ApiClient` share it."""
+        return self
+
+    @property
+    def current(self) -> Transport:
+        """The transport that sends the requests now. Only that of a `LazyTransport` changes."""
+        return self
+
+    async def send(
+        self,
+        method: str,
+        path: str,
+        *,
+        query: Mapping[str, str],
+        headers: Mapping[str, str],
+        timeout: aiohttp.ClientTimeout | float | None,  # noqa: ASYNC109 - aiohttp then closes the connection as well
+        body: object = None,
+        sensitive: bool = False,
+    ) -> aiohttp.ClientResponse:
+        """Send a request and return the unread response, whatever its status. The caller must release or close it.
+
+        Args:
+            method: The HTTP method.
+            path: The URL path, already percent-encoded.
+            query: The query parameters, not yet encoded.
+            headers: Headers to send in addition to the client's own.
+            timeout: An `aiohttp.ClientTimeout`, or the number of seconds for the whole request.
+            body: The value to send as JSON, or bytes to send unchanged.
+            sensitive: Whether to hide server warnings that might quote the body.
+
+        Raises:
+            RedirectedError: The response is a redirect, which is not followed.
+            ConnectionResetError: The client was closed, or its session was replaced, during the request.
+            MalformedResponseError: aiohttp could not parse the response.
+        """
+        request, server = Request(method, path, query, headers, timeout, body), self.server
+        # A request can log the server's warnings, and warnings about renewing the credentials.
+        with logs.attributed_to(server or logs.current_server()):
+            with redirects.refused():
+                response = await without_credentials(lambda: self._send_without_quotation(request))
+            redirects.require_direct(response)
+            received = getattr(response, "headers", None) or {}  # A test double's response may have none.
+            log_warnings((id(self.identity), server), method, path, received, sensitive=sensitive)
+        return response
+
+    async def _send_without_quotation(self, request: Request) -> aiohttp.ClientResponse:
+        try:
+            return await self._send(request)
+        except Exception as error:
+            if (replacement := _without_quotation(error)) is None:
+                raise
+        raise replacement  # Outside the `except` block, because Rollbar follows even a suppressed `__context__`.
+
+    @abstractmethod
+    async def _send(self, request: Request) -> aiohttp.ClientResponse:
+        """Send a request with the credentials. `send` keeps them out of any exception."""
+
+    def token_fingerprint(self) -> int:
+        """Return a hash of the token that `renew_credentials` would replace, or 0 if there is none.
+
+        Unlike the token, it can safely appear in a traceback.
+        """
+        return 0
+
+    async def renew_credentials(self, refused: int) -> None:  # noqa: B027 - the default is a no-op
+        """Replace the token after a 401. This is a no-op for the library's own session, which renews its own.
+
+        Args:
+            refused: The `token_fingerprint` from before the request. If the client has a different token by now,
+                another informer has already renewed it.
+
+        Raises:
+            NoFreshTokenError: The token was not replaced.
+        """
+
+    @abstractmethod
+    async def with_own_connections(self) -> Transport:
+        """Return a copy that shares the settings, headers and credentials, but has its own connection pool.
+
+        The caller must close the copy. If no copy can be made, this transport itself is returned.
+        """
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Close all connections. Only the code that has created or copied the client may call this."""
+
+    def serialize(self, value: object) -> object:
+        """Return what the client's own serializer makes of a value, or the value itself if there is no result."""
+        return value
+
+    def logging_about(self) -> AbstractContextManager[None]:
+        """Return a `working_for` block for the server, or for the caller's server if this one is unknown."""
+        return logs.working_for(self.server or logs.current_server())
+
+    def as_argument(self) -> CallsApi:
+        """Return this transport as the client argument of a public entry point, where `find_api_client` accepts it.
+
+        The cast keeps this private class out of the public signatures.
+        """
+        return cast("CallsApi", self)
+
+    def for_program(self) -> CallsApi:
+        """Return the client for `manager.api` and `factory.api_client`. The blocking API exposes neither."""
+        return self.as_argument()
+
+
+def without_user(url: str) -> str:
+    """Return a server's URL without any user name, password and trailing slash."""
+    return re.sub(r"(?<=://)[^/]*@", "", url).rstrip("/")
+
+
+def _without_quotation(error: Exception) -> Exception | None:
+    """Return a replacement for an error that quotes a response that aiohttp could not parse, and otherwise None.
+
+    This applies to every resource, because the quoted bytes can be the rest of an earlier response on the same
+    connection, such as a Secret whose Content-Length was too short.
     """
-    import aiohttp  # noqa: PLC0415 - see the module's docstring
+    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
-    limits = aiohttp.ClientTimeout(total=None, connect=timeouts.CONNECT, sock_connect=timeouts.CONNECT)
-    headers = {"Accept": "application/json", **headers}
-    async with AsyncExitStack() as stack:
-        with errors_as_api_error(what, first_byte):
-            async with portable(asyncio.timeout(first_byte)):
-                await stack.enter_async_context(pool.room_for(api, watch="watch" in query))
-                response = await api.send("GET", path, query=query, headers=headers, timeout=limits)
-        stack.callback(_finish, response)
-        stack.enter_context(disconnects.reported(response))
-        _keep_alive(response)
-        if response.status != 200:
-            body = await _read_some(response)
-            error = status_error(what, response.status, body, response.headers, sensitive=sensitive)
-            # Error trackers record local variables, and a proxy's error page may echo the client's credentials.
-            del body
-            raise error
-        yield response
-
-
-def _finish(response: Any) -> None:
-    """Return the connection to the pool if the response was read to its end, and otherwise close it."""
-    if response.content.at_eof():
-        response.release()
-        return
-    if response.content.is_eof() and response.content.exception() is None:
-        # Discard the unread data, which the pooled connection would otherwise keep in memory.
-        response.content.read_nowait(-1)
-    response.close()
-
-
-@contextmanager
-def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
-    """Close the connection if the block lasts longer than `seconds`, so that a read raises an ApiError."""
-
-    def expire() -> None:
-        message = f"{what}: the server did not end the watch; the connection seems dead after {seconds:.0f} s"
-        response.content.set_exception(ApiError(message, reason="Timeout"))
-        response.close()
-
-    timer = asyncio.get_running_loop().call_later(seconds, expire)
-    try:
-        yield
-    finally:
-        timer.cancel()
-
-
-def status_error(
-    what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False, path: str = ""
-) -> ApiError:
-    """Build an ApiError from an unexpected response, whose body may be a `Status` or anything else.
-
-    If `sensitive` is true, the body of an error response is only quoted if it is a `Status`.
-    """
-    status = raw_json.read_status(body)
-    waits = [wait for wait in (_retry_after(headers), status.retry_after if status else None) if wait is not None]
-    retry_after = max(waits, default=None)
-    if status is None and http_status == 200:
-        # The body could be part of an object, so only quote it if it looks like HTML, and only enough to recognize a
-        # proxy's page.
-        shown = raw_json.excerpt(body, 40) if body.lstrip()[:1] == b"<" else f"{len(body)} bytes that are no JSON"
-        return ApiError(f"{what}: unreadable answer: {shown}", reason="UnreadableAnswer", retry_after=retry_after)
-    if status is None:
-        text = (
-            f"{len(body)} bytes that are no Status"
-            if sensitive
-            else one_line(without_values(_text_of(body))) or "an empty answer"
-        )
-        reason = _REASONS.get(http_status, "")
-        error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
-        return describe_response(error, is_status=False)
-    error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
-    error._unknown_fields = unknown_fields_in(status.message)
-    return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
-
-
-def _text_of(body: bytes) -> str:
-    """Return the text of a body that is no `Status`, or the messages of a `Status` that was cut off at ERROR_BYTES."""
-    text = body[:ERROR_BYTES].decode("utf-8", "replace")
-    messages = _MESSAGE.findall(text) if len(body) >= ERROR_BYTES else []
-    return ": ".join(unquoted(f'{message}"') for message in messages) or text
-
-
-def _details_name(status_body: bytes) -> str:
-    """Return the name of the object that a `Status` is about, or an empty string."""
-    status = raw_json.loosely(status_body)
-    details = status.get("details") if isinstance(status, dict) else None
-    return raw_json.text_of(details.get("name")) if isinstance(details, dict) else ""
-
-
-def from_status(
-    what: str,
-    status: raw_json.Status,
-    *,
-    http_status: int = 200,
-    retry_after: float | None = None,
-    sensitive: bool = False,
-) -> ApiError:
-    """Build an ApiError from a `Status`. If the HTTP status was 200, the `Status` supplies the error's status code."""
-    code = http_status if http_status != 200 else status.code or 500
-    status = without_hidden_keys(status)
-    redact = without_sensitive_values if sensitive else without_values
-    causes: tuple[Mapping[str, str], ...]
-    denial = DENIAL.search(status.message) if sensitive else None
-    if denial:
-        # A webhook or a policy writes its own message, reason and causes, and any of them may quote the object.
-        message = redact(status.message[: denial.end()]) + NOT_SHOWN
-        causes = tuple({**cause, "message": NOT_SHOWN} for cause in status.causes)
-        reason = status.reason if status.reason in _STANDARD_REASONS else ""
-    else:
-        message = redact(status.message)
-        causes = tuple(_without_content(cause, redact) for cause in status.causes)
-        reason = status.reason
-    return ApiError(
-        f"{what}: {one_line(message, keep_end=True) or 'no message'}",
-        status=code,
-        reason=one_line(reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
-        causes=causes,
-        retry_after=retry_after if retry_after is not None else status.retry_after,
-    )
-
-
-def _without_content(cause: Mapping[str, str], redact: Callable[[str], str]) -> Mapping[str, str]:
-    """Return a cause without the parts of its message that can quote an object."""
-    if "message" not in cause:
-        return cause
-    prefix = f"{cause.get('field', '')}: "  # as in the message of the whole `Status`, which `redact` expects
-    return {**cause, "message": redact(prefix + cause["message"]).removeprefix(prefix)}
-
-
-# The API server's usual reason for each status code. These are used if a response has no reason, as with a proxy's
-# errors and with a 429 in plain text.
-_REASONS = {
-    400: "BadRequest",
-    401: "Unauthorized",
-    403: "Forbidden",
-    404: "NotFound",
-    405: "MethodNotAllowed",
-    410: "Expired",
-    429: "TooManyRequests",
-    500: "InternalError",
-    503: "ServiceUnavailable",
-    504: "Timeout",
-}
-_STANDARD_REASONS = {*_REASONS.values(), "AlreadyExists", "Conflict", "Invalid", "RequestEntityTooLarge"}
-
-
-def _retry_after(headers: Mapping[str, str]) -> float | None:
-    """Return the Retry-After header in seconds.
-
-    A date is compared with the Date header, because our clock may differ.
-    """
-    text = headers.get("Retry-After", "").strip()
-    if text.isascii() and text.isdigit():
-        return float(text[:9])
-    try:
-        seconds = (parsedate_to_datetime(text) - parsedate_to_datetime(headers.get("Date", ""))).total_seconds()
-    except TypeError, ValueError, OverflowError:
-        return None
-    return max(0.0, seconds)
-
-
-async def _read_some(response: Any) -> bytes:
-    """Read as much of an error response's body as arrives in time.
-
-    A failure is ignored, as the status code is enough.
-    """
-    import aiohttp  # noqa: PLC0415 - see the module's docstring
-
-    body = bytearray()
-    try:
-        async with portable(asyncio.timeout(timeouts.ERROR_BODY)):
-            await LimitedBody(response, ERROR_BYTES).read_into(body)
-    except TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError:
-        pass
-    return bytes(body)
-
-
-def transport_of(response: Any) -> Any:
-    """Return a response's asyncio transport, or None if the response has released its connection."""
-    return None if response.connection is None else response.connection.transport
-
-
-def socket_of(transport: Any) -> Any:
-    """Return a transport's socket, or None if the transport is closing."""
-    return None if transport is None or transport.is_closing() else transport.get_extra_info("socket")
-
-
-def _keep_alive(response: Any) -> None:
-    """Enable TCP keep-alive, so that the kernel detects half-open connections behind proxies (kubernetes#65012)."""
-    sock = socket_of(transport_of(response))
-    if sock is None:
-        return
-    with suppress(OSError):  # The connection may already be closed, or may not use TCP.
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS uses the second name.
-        for name, value in ((idle, 30), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 3)):
-            if hasattr(socket, name):  # not every platform has all three
-                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-
-
-def _describe(error: BaseException) -> str:
-    text = one_line(str(error))
-    reset = getattr(error, "os_error", None)
-    if isinstance(reset, OSError) and not reset.strerror:
-        # aiohttp writes "[None]" for a connection that ends in the middle of the handshake.
-        text = f"{text.removesuffix(' [None]')} [{_describe(reset)}]"
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+    cause = error.__cause__
+    if isinstance(error, aiohttp.ClientResponseError) and isinstance(cause, aiohttp.http.HttpProcessingError):
+        # Drop the status too. aiohttp invents a 400, which would make an eviction look invalid.
+        parser_error = cause.__cause__ or cause  # Newer versions of aiohttp wrap it in a copy of the base class.
+        return MalformedResponseError(f"malformed HTTP (not shown): {type(parser_error).__name__}")
+    if isinstance(error, aiohttp.ServerDisconnectedError) and not isinstance(error.message, str):
+        # The message holds the unfinished headers. If the last one has no line end, it includes the body.
+        return aiohttp.ServerDisconnectedError()
+    return None

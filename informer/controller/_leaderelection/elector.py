@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import Protocol
 
 from informer._client.http.api_client import find_api_client
-from informer._client.http.base import CallsApi
+from informer._client.http.transport import CallsApi
 from informer._core import logs
 from informer._core.arguments import require_string
 from informer._core.errors import ApiError, InformerError

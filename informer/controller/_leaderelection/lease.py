@@ -11,8 +11,8 @@ from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
 from informer._client.http import pool
-from informer._client.http.base import Transport
 from informer._client.http.single_request import request
+from informer._client.http.transport import Transport
 from informer._core import logs
 from informer._core.errors import ApiError, is_gone
 from informer._core.portable_timeout import portable

@@ -13,7 +13,7 @@ from typing import Any
 
 from informer._client.decoder import ItemDecoder
 from informer._client.http import single_request
-from informer._client.http.transport import status_error
+from informer._client.http.api_errors import status_error
 from informer._core.errors import ApiError, QuarantinedError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject

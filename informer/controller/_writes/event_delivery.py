@@ -19,8 +19,8 @@ from typing import Any
 import msgspec
 from attrs import define
 
-from informer._client.http.base import Transport
 from informer._client.http.single_request import request
+from informer._client.http.transport import Transport
 from informer._core.errors import ApiError, is_gone
 from informer._core.resource import Resource
 from informer._core.tasks import TaskGroup

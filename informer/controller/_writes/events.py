@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from attrs import define, evolve
 
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core import fix_commands
 from informer._core.objects import KubeObject
 from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt

@@ -64,6 +64,10 @@ class _Owner(msgspec.Struct, rename="camel"):
     block_owner_deletion: bool | None = None
 
 
+OWNER_MEMBERS: Final = _Owner.__struct_encode_fields__
+"""The JSON keys of an owner reference."""
+
+
 class _Metadata(msgspec.Struct, rename="camel"):
     name: str | None = None
     generate_name: str | None = None

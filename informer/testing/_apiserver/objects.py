@@ -17,7 +17,7 @@ from attrs import Factory, define, field, frozen
 
 from informer._codec.json_equality import json_equal
 from informer._core.resource import Resource, built_in_kind
-from informer.checks._pruning import Schema
+from informer._core.structural_schema import Schema
 from informer.testing._apiserver import api_errors, encoding, metadata_rules, patches, schemas
 from informer.testing._apiserver.api_errors import Cause, StatusError
 from informer.testing._apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports

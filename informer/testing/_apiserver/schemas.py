@@ -11,13 +11,13 @@ from functools import cache
 from typing import Any, Final, get_args, get_origin
 
 from informer._core.resource import Resource, built_in_kind
+from informer._core.structural_schema import ANYTHING, OBJECT_MEMBERS, Schema
 from informer._models.classes import describe, is_generated
 from informer.checks._crd_schema import version_schema
-from informer.checks._pruning import ANYTHING, OBJECT_MEMBERS, Schema
 from informer.testing._apiserver.encoding import METADATA_MEMBERS
+from informer.testing._apiserver.metadata_rules import OWNER_MEMBERS
 
-_OWNER_MEMBERS: Final = ("apiVersion", "kind", "name", "uid", "controller", "blockOwnerDeletion")
-_OWNERS: Final = {"items": {"properties": dict.fromkeys(_OWNER_MEMBERS, ANYTHING)}}
+_OWNERS: Final = {"items": {"properties": dict.fromkeys(OWNER_MEMBERS, ANYTHING)}}
 _METADATA: Final = {"properties": dict.fromkeys(METADATA_MEMBERS, ANYTHING) | {"ownerReferences": _OWNERS}}
 OBJECT_AND_METADATA_MEMBERS: Final[Mapping[str, Schema]] = {**OBJECT_MEMBERS, "metadata": _METADATA}
 """The fields that every object has, whatever its schema says about them."""

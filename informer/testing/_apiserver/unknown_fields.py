@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from attrs import Factory, define
 
-from informer.checks._pruning import EMBEDDED, Schema, UnknownField, unknown_fields
+from informer._core.structural_schema import EMBEDDED, Schema
+from informer.checks._pruning import UnknownField, unknown_fields
 from informer.testing._apiserver import api_errors
 from informer.testing._apiserver.api_errors import StatusError
 from informer.testing._apiserver.encoding import encode

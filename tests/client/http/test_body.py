@@ -17,7 +17,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer._client.http import transport
+from informer._client.http import api_errors
 from informer._client.http.body import Body, Lines
 from informer._core.errors import ApiError, ItemTooLargeError
 from informer.testing import FakeApiServer, faults, match
@@ -125,7 +125,7 @@ async def test_error_body_of_a_watch_is_read_up_to_a_size_limit() -> None:
     """
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
-        assert await reader.rest(line) == (b"<html>\n" + b"x" * 1_000_000)[: transport.ERROR_BYTES]
+        assert await reader.rest(line) == (b"<html>\n" + b"x" * 1_000_000)[: api_errors.ERROR_BYTES]
         break
     for error in (ApiError("reset"), ConnectionResetError("reset")):
         reader = lines_of(Response(b"{\n", b' "kind": "Status"}', error=error))

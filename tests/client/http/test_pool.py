@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from informer import ApiError, InformerFactory, Resource, connect
-from informer._client.http import transport
+from informer._client.http import api_errors
 from informer._client.http.api_client import session_of
 from informer.controller import LeaderElector
 from informer.testing import FakeApiServer
@@ -149,5 +149,5 @@ async def test_fixed_pool_reserves_room_for_writes(caplog: pytest.LogCaptureFixt
 
 def test_emfile_error_names_the_ulimit() -> None:
     """When a request fails with EMFILE ("Too many open files"), the ApiError should advise raising `ulimit -n`."""
-    with pytest.raises(ApiError, match="raise `ulimit -n`"), transport.errors_as_api_error("watch pods", 1):
+    with pytest.raises(ApiError, match="raise `ulimit -n`"), api_errors.errors_as_api_error("watch pods", 1):
         raise OSError(errno.EMFILE, "Too many open files")

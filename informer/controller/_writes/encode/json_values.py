@@ -19,7 +19,7 @@ from typing import Any, ClassVar, Protocol, TypeAlias
 import attrs
 import msgspec
 
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._core.problems import Path, path_text
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration

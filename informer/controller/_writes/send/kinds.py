@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from informer._client.discovery import Discovery
-from informer._client.http.base import Transport
+from informer._client.http.transport import Transport
 from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, not_served
 from informer._core.objects import KubeObject

@@ -15,8 +15,8 @@ from attrs import Factory, frozen
 from informer._client.announcements import Announcement
 from informer._client.discovery_cache import DiscoveryCache
 from informer._client.http import single_request
-from informer._client.http.base import Transport
-from informer._client.http.transport import status_error
+from informer._client.http.api_errors import status_error
+from informer._client.http.transport import Transport
 from informer._codec import raw_json
 from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, is_gone

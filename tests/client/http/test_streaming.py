@@ -1,4 +1,4 @@
-"""`informer._client.http.transport`: one GET over the caller's client, bounded in time."""
+"""One GET over the caller's client, bounded in time, and the ApiError for each of its failures."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from informer._client.http import transport
+from informer._client.http import api_errors, streaming
 from informer._core.errors import ApiError
 from informer.testing import End, FakeApiServer, faults, match
 from tests import sending
@@ -66,7 +66,7 @@ def test_error_response_becomes_one_printable_line(status: int, body: bytes, exp
     """When the API server returns an error response, the resulting ApiError should show the status code, reason and
     message on one printable line.
     """
-    error = transport.status_error(WHAT, status, body, {})
+    error = api_errors.status_error(WHAT, status, body, {})
     assert str(error).startswith(expected)
     assert str(error).isprintable()
     assert "hunter2" not in str(error)
@@ -78,7 +78,7 @@ def test_long_server_message_is_truncated_in_the_api_error() -> None:
     the resulting ApiError.
     """
     for body in (b"x" * 60_000, json.dumps(STATUS | {"message": "x " * 60_000}).encode()):
-        assert len(str(transport.status_error(WHAT, 500, body, {}))) < 1100
+        assert len(str(api_errors.status_error(WHAT, 500, body, {}))) < 1100
 
 
 @pytest.mark.parametrize(
@@ -113,14 +113,14 @@ def test_longest_retry_after_wins(headers: Mapping[str, str], in_body: int | Non
     `ApiError.retry_after` should be the longer delay. A missing or malformed header should be ignored.
     """
     body = json.dumps(STATUS | ({"details": {"retryAfterSeconds": in_body}} if in_body else {})).encode()
-    assert transport.status_error(WHAT, 429, body, headers).retry_after == seconds
+    assert api_errors.status_error(WHAT, 429, body, headers).retry_after == seconds
 
 
 def test_huge_retry_after_is_parsed() -> None:
     """When a 429 has a Retry-After header of 10,000 digits, `status_error` should parse it as a very long delay instead
     of raising.
     """
-    error = transport.status_error(WHAT, 429, b"", {"Retry-After": "9" * 10_000})
+    error = api_errors.status_error(WHAT, 429, b"", {"Retry-After": "9" * 10_000})
     assert error.retry_after is not None
     assert error.retry_after > 1e6
 
@@ -131,7 +131,7 @@ def test_status_causes_are_preserved() -> None:
     """
     cause = {"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}
     body = json.dumps(STATUS | {"reason": "Timeout", "details": {"causes": [cause]}}).encode()
-    assert transport.status_error(WHAT, 504, body, {}).version_too_large
+    assert api_errors.status_error(WHAT, 504, body, {}).version_too_large
 
 
 WRONG_TYPE = "json: cannot unmarshal number into Go struct field Secret.data of type []uint8"
@@ -150,7 +150,7 @@ def test_rejected_patch_message_keeps_its_reason(size):
     """When the server's 422 for a PATCH quotes the whole object before saying what is wrong, the ApiError's message
     should stay short but keep that explanation at its end.
     """
-    text = str(transport.status_error(WHAT, 422, rejected_patch('": ' * size), {}))
+    text = str(api_errors.status_error(WHAT, 422, rejected_patch('": ' * size), {}))
     assert text.endswith(f": {WRONG_TYPE}")
     assert text.count(WRONG_TYPE) == 1
     assert len(text) < 1200
@@ -161,7 +161,7 @@ def test_rejected_secret_patch_leaks_no_values(size):
     """When the server's 422 for a PATCH quotes the content of a Secret, no attribute of the ApiError should contain the
     Secret's values.
     """
-    error = transport.status_error(WHAT, 422, rejected_patch("hunter2" * size), {}, sensitive=True)
+    error = api_errors.status_error(WHAT, 422, rejected_patch("hunter2" * size), {}, sensitive=True)
     assert "hunter2" not in repr(vars(error))
     assert [(cause["reason"], cause["field"]) for cause in error.causes] == [("FieldValueInvalid", "patch")]
 
@@ -171,7 +171,7 @@ def sensitive_error(field, message):
         "message": f'Token "t" is invalid: {field}: {message}',
         "details": {"causes": [{"field": field, "message": message}]},
     }
-    return transport.status_error(WHAT, 422, json.dumps(STATUS | status).encode(), {}, sensitive=True)
+    return api_errors.status_error(WHAT, 422, json.dumps(STATUS | status).encode(), {}, sensitive=True)
 
 
 @pytest.mark.parametrize("field", ["token", "data.a b", "data[a]", "spec.type", "spec.metadata.name", "keys[1]"])
@@ -368,7 +368,7 @@ async def test_keepalive_idle_time_is_set_on_macos(server: FakeApiServer, monkey
 
 
 async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None:
-    """When a watch is still open after the time limit given to `transport.deadline`, reading from it should raise a
+    """When a watch is still open after the time limit given to `streaming.deadline`, reading from it should raise a
     timeout ApiError, and the connection should be closed.
     """
     server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))
@@ -379,7 +379,7 @@ async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None
         got = []
         begin = asyncio.get_running_loop().time()
         with pytest.raises(ApiError, match="Timeout: watch widgets: the server did not end the watch"):
-            with transport.deadline(response, 330, "watch widgets"):
+            with streaming.deadline(response, 330, "watch widgets"):
                 async for line in each(lines_of(response)):
                     got.append(line)  # noqa: PERF401 - what came before the error counts
         assert got == [b"one"]
@@ -388,20 +388,20 @@ async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None
 
 
 async def test_deadline_is_cancelled_when_the_stream_ends(server: FakeApiServer) -> None:
-    """When a watch ends before the time limit given to `transport.deadline`, the timer for that limit should not break
+    """When a watch ends before the time limit given to `streaming.deadline`, the timer for that limit should not break
     the client's later requests.
     """
     server.faults.add(match("watch"), faults.Script(b"one\n", faults.Wait(100)))
     async with server.api_client() as api:
         async with sending.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
-            with transport.deadline(response, 330, "watch widgets"):
+            with streaming.deadline(response, 330, "watch widgets"):
                 assert [line async for line in each(lines_of(response))] == [b"one"]
         await asyncio.sleep(1000)
         assert json.loads(await fetch(api))["kind"] == "WidgetList"
 
 
 async def test_unread_response_is_discarded(server: FakeApiServer) -> None:
-    """When the caller exits `transport.get` without reading a fully received body, the body should be discarded instead
+    """When the caller exits `streaming.get` without reading a fully received body, the body should be discarded instead
     of staying in memory with the pooled connection.
     """
     async with server.api_client() as api:
