@@ -59,7 +59,7 @@ from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
 from informer._core.portable_timeout import portable
 from informer._core.timers import EARLY
-from informer._informers.factory import InformerFactory
+from informer._informers.factory import InformerFactory, setup_of
 
 _log = logging.getLogger("eviction.drain")
 
@@ -213,7 +213,7 @@ class Drainer:
     ) -> None:
         _require_types(factory, wake, throttle, metrics)
         request_seconds = limit_seconds(request_timeout, "request_timeout")
-        self._client = Client(factory._api, factory.on_unauthorized, request_seconds)
+        self._client = Client(setup_of(factory).api, factory.on_unauthorized, request_seconds)
         self._options = DrainOptions.from_arguments(
             force=force,
             delete_emptydir_data=delete_emptydir_data,
@@ -238,7 +238,7 @@ class Drainer:
         self._on_wake = wake
         if throttle is None:
             throttle = EvictionThrottle(clock=self._now) if metrics is None else metrics.throttle
-        registry = factory._options.registry
+        registry = setup_of(factory).options.registry
         if metrics is None and registry is not None:
             metrics = DefaultMetrics(registry, throttle=throttle)
         self._request_slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
@@ -252,7 +252,7 @@ class Drainer:
         self._logged_leftovers: dict[str, str] = {}  # by node; each further step for a drained node is a new drain
         self._timed_out_nodes: set[str] = set()
         self._is_closed = False
-        lifetime = factory._lifetime
+        lifetime = setup_of(factory).lifetime
         self._tally = DrainTally(metrics, self._now, lambda: self._is_closed or lifetime.ended, throttle)
         # `drain` sets these three through `_take_over`.
         self._cordoned_by_caller: dict[str, str] = {}  # the UID of each node, by name

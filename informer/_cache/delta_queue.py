@@ -285,25 +285,27 @@ class ChangeIterator(Generic[T]):
             for delta in self._taken:
                 if delta is not None:
                     return delta.change
-            if not await self._wait():
+            if not await wait_for_change(self):
                 raise StopAsyncIteration
             self._taken = self._queue.take()
-
-    async def _wait(self) -> bool:
-        """Wait until something is pending and return True, or return False at the end of the iteration."""
-        if await self._queue.wait():
-            return True
-        cause = self._failure()
-        if cause is not None:
-            raise InformerError(f"the informer stopped: {cause}") from cause
-        return False
-
-    def _take_in_thread(self) -> Change[T] | None:
-        """Return the next change, or None if none is pending. A blocking iterator alternates between this and `_wait`."""
-        delta = self._queue.take_in_thread(stop_at_sync=False)
-        return None if delta is None else delta.change
 
     def close(self) -> None:
         """End the iteration, even if a task is waiting for the next change. Pending changes are dropped."""
         self._taken = iter(())
         self._queue.close()
+
+
+async def wait_for_change[T](changes: ChangeIterator[T]) -> bool:
+    """Wait until something is pending and return True, or return False at the end of the iteration."""
+    if await changes._queue.wait():
+        return True
+    cause = changes._failure()
+    if cause is not None:
+        raise InformerError(f"the informer stopped: {cause}") from cause
+    return False
+
+
+def take_in_thread[T](changes: ChangeIterator[T]) -> Change[T] | None:
+    """Return the next change, or None if none is pending. A blocking iterator alternates with `wait_for_change`."""
+    delta = changes._queue.take_in_thread(stop_at_sync=False)
+    return None if delta is None else delta.change

@@ -74,13 +74,6 @@ class Lister(Generic[T]):
     def _is_frozen(self) -> bool:
         return self._why_frozen is not None and bool(self._why_frozen())
 
-    def _close(self) -> None:
-        """Release the caches, because the informer was removed. Every later read raises instead of finding nothing."""
-        self._closed = True
-        self._only = None
-        self._caches = {}
-        self._group = None
-
     def _followed(self) -> dict[str, Cache[T]]:
         """Return the caches by namespace, except for namespaces that were added later and have not synced yet."""
         return {namespace: cache for namespace, cache in {**self._caches}.items() if cache.awaited or cache.synced}
@@ -458,6 +451,19 @@ class Lister(Generic[T]):
 
     def __bool__(self) -> bool:  # `if lister:` must not depend on the cache's size, or raise before the sync
         return True
+
+
+def close[T](lister: Lister[T]) -> None:
+    """Release a lister's caches, because its informer was removed. Later reads raise instead of finding nothing."""
+    lister._closed = True
+    lister._only = None
+    lister._caches = {}
+    lister._group = None
+
+
+def freeze_when[T](lister: Lister[T], why_frozen: Callable[[], str]) -> None:
+    """Make the reads of a blocking informer's lister raise while `why_frozen` returns a reason."""
+    lister._why_frozen = why_frozen
 
 
 def _require_key(key: object) -> str:

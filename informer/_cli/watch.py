@@ -27,7 +27,7 @@ from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
 from informer._health.status import Health
 from informer._informers.options import InformerOptions
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 
 _PERIOD = 0.5
 
@@ -61,7 +61,7 @@ async def _follow(scope: ScanScope, lines: Lines, seconds: float | None, options
         health = informer.health
         if not health.synced:
             raise CommandError(
-                f"{one_line(informer._sync_error_text())} after {seconds:g} s; give it more time, or check the server"
+                f"{one_line(runtime_of(informer).sync_error_text())} after {seconds:g} s; give it more time, or check the server"
             )
         print(
             f"{render.count(len(informer.lister), 'object')}, {health.quarantined} quarantined, health {health.state}"

@@ -12,7 +12,7 @@ from attrs import evolve, fields_dict, frozen
 
 from informer._client.hints import NotServedHint
 from informer._client.http.api_client import find_api_client
-from informer._client.http.transport import CallsApi
+from informer._client.http.transport import CallsApi, Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._client.optional import OptionalListerWatcher
 from informer._client.shard import Shard, require_shard
@@ -29,7 +29,7 @@ from informer._informers import waiting
 from informer._informers.model_informer import ModelInformer
 from informer._informers.options import InformerOptions, options_or_default
 from informer._informers.scope import PerNamespace
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import ListerWatcher
 from informer._listerwatcher.source_info import SourceInfo
 from informer._models.reader import Reader
@@ -119,6 +119,15 @@ def _require_wrapped_source(source: object) -> None:
         )
 
 
+@frozen(eq=False)
+class FactorySetup:
+    """What the informers of one factory have in common. The rest of the library gets it from `setup_of`."""
+
+    api: Transport
+    options: InformerOptions
+    lifetime: BackgroundTasks
+
+
 class InformerFactory:
     """Creates shared informers that have a common API client, options and lifetime.
 
@@ -160,13 +169,12 @@ class InformerFactory:
         wrap: Callable[[ListerWatcher[KubeObject]], ListerWatcher[KubeObject]] | None = None,
         on_failure: Callable[[BaseException], object] | None = None,
     ) -> None:
-        self._api = find_api_client(api_client, instead="informer.blocking.InformerFactory")
-        self._options = options_or_default(options)
+        api = find_api_client(api_client, instead="informer.blocking.InformerFactory")
+        self._setup = FactorySetup(api, options_or_default(options), BackgroundTasks())
         self._on_unauthorized = on_unauthorized
         self._wrap = wrap
         require_takes(on_failure, 1, "on_failure")
         self._on_failure = on_failure
-        self._lifetime = BackgroundTasks()
         self._used = False
         self._informers: dict[_Selection, tuple[_Decoding, SharedInformer[Any]]] = {}
 
@@ -185,7 +193,7 @@ class InformerFactory:
         """Stop all informers, normally within a second. If an unexpected exception stopped an informer, raise that
         exception.
         """
-        await self._lifetime.__aexit__(et, e, tb)
+        await self._setup.lifetime.__aexit__(et, e, tb)
 
     async def start(self) -> None:
         """Start the factory without `async with`. It runs until `stop()` is called, which may happen in another task.
@@ -204,19 +212,19 @@ class InformerFactory:
         Raises:
             RuntimeError: The factory is running in an `async with` block.
         """
-        await self._lifetime.stop()
+        await self._setup.lifetime.stop()
 
     async def stopped(self) -> BaseException | None:
         """Wait until the factory has stopped. Return the unexpected exception that stopped it, or None after a normal
         stop.
         """
-        return await self._lifetime.stopped()
+        return await self._setup.lifetime.stopped()
 
     def _new_lifetime(self) -> BackgroundTasks:
         if self._used:
             raise RuntimeError("this InformerFactory was already started and cannot be reused; create a new one")
         self._used = True
-        return self._lifetime
+        return self._setup.lifetime
 
     @overload
     def informer(
@@ -336,7 +344,7 @@ class InformerFactory:
                 "the factory has not been started; use `async with InformerFactory(api) as factory:`,"
                 " or await factory.start() first"
             )
-        if self._lifetime.ended:
+        if self._setup.lifetime.ended:
             raise RuntimeError("this InformerFactory and its informers have stopped; create a new factory")
         require_resource(resource)
         label_selector = optional_selector("label_selector", label_selector)
@@ -370,11 +378,12 @@ class InformerFactory:
             decoding if model is None else evolve(decoding, decode=Reader(model, resource, metadata_only=metadata_only))
         )
         informer = self._make(selection, reading)
-        informer._decode = given_decode
-        informer._keeps_managed_fields = managed_fields
+        runtime = runtime_of(informer)
+        runtime.decode = given_decode
+        runtime.keeps_managed_fields = managed_fields
         if selection.widened() != selection:
-            informer._unselected = partial(self._unselected, selection.widened(), reading)
-        informer._start_in(self._lifetime)
+            runtime.unselected = partial(self._unselected, selection.widened(), reading)
+        runtime.start_in(self._setup.lifetime)
         self._informers[selection] = (decoding, informer)
         return informer
 
@@ -402,7 +411,7 @@ class InformerFactory:
                 "the argument of remove_informer() must be an informer that factory.informer() returned,"
                 f" not {type(informer).__name__}"
             )
-        if informer._removed:
+        if runtime_of(informer).removed:
             await informer.stopped()
             return
         selection = next((key for key, (_, known) in self._informers.items() if known is informer), None)
@@ -411,7 +420,7 @@ class InformerFactory:
                 f"the informer of {informer.name} does not belong to this factory;"
                 " call remove_informer() on the factory that created it"
             )
-        if users := informer._controllers():
+        if users := runtime_of(informer).controllers():
             parts = (user.partition(" ") for user in users)  # "controller NAME" or "drain"
             used_by = ", ".join(f"the {kind} named {name!r}" if name else f"a {kind}" for kind, _, name in parts)
             raise RuntimeError(
@@ -419,7 +428,7 @@ class InformerFactory:
                 " call remove_informer() only for an informer that no controller, singleton or Drainer uses"
             )
         del self._informers[selection]
-        await informer._leave_factory()
+        await runtime_of(informer).leave_factory()
 
     def _make(self, selection: _Selection, decoding: _Decoding) -> SharedInformer[Any]:
         source: ListerWatcher[Any] | PerNamespace[Any]
@@ -450,14 +459,14 @@ class InformerFactory:
         return self._source(wide, decoding, namespace)
 
     def _options_of(self, selection: _Selection) -> InformerOptions:
-        return evolve(self._options, name=f"{self._options.name} {selection}".strip())
+        return evolve(self._setup.options, name=f"{self._setup.options.name} {selection}".strip())
 
     def _source(self, selection: _Selection, decoding: _Decoding, namespace: str) -> ListerWatcher[Any]:
         """Build the source for one namespace or for all: an `ApiListerWatcher`, inside `wrap`, inside the degraded
         wrapper.
         """
         client = ApiListerWatcher(
-            self._api.as_argument(),
+            self._setup.api.as_argument(),
             selection.resource,
             namespace=namespace,
             label_selector=selection.label_selector,
@@ -469,12 +478,14 @@ class InformerFactory:
             on_unauthorized=self._on_unauthorized,
         )
         if not decoding.optional:  # An optional source reads discovery itself.
-            client._explain_not_found = NotServedHint(self._api, selection.resource).add_to
-        source: ListerWatcher[KubeObject] = OptionalListerWatcher(client, self._api) if decoding.optional else client
+            client._explain_not_found = NotServedHint(self._setup.api, selection.resource).add_to
+        source: ListerWatcher[KubeObject] = (
+            OptionalListerWatcher(client, self._setup.api) if decoding.optional else client
+        )
         if self._wrap is not None:
             source = self._wrap(source)
             _require_wrapped_source(source)
-        quarantine = Quarantine(max_entries=self._options.max_bad)
+        quarantine = Quarantine(max_entries=self._setup.options.max_bad)
         degraded: DegradedListerWatcher[Any]
         if decoding.decode is None:
             degraded = DegradedListerWatcher(source, checks=decoding.checks, quarantine=quarantine)
@@ -503,14 +514,16 @@ class InformerFactory:
                 synced. The message names each informer that has not synced, with its last error.
         """
         timeout = as_optional_seconds(timeout, "timeout")
-        await waiting.for_sync_of_all([scope for one in self.informers for scope in one._scopes.values()], timeout)
+        await waiting.for_sync_of_all(
+            [scope for one in self.informers for scope in runtime_of(one).scopes.values()], timeout
+        )
 
     @property
     def api_client(self) -> Any:
         """The `ApiClient` that the informers share. It is typed `Any`, so that the API classes of both client packages
         accept it.
         """
-        return self._api.for_program()
+        return self._setup.api.for_program()
 
     @property
     def on_unauthorized(self) -> Callable[[], Awaitable[None]] | None:
@@ -525,9 +538,11 @@ class InformerFactory:
 
     def quarantined(self) -> Sequence[QuarantinedObject]:
         """Return the entries of the quarantined objects of all informers, sorted by resource and key."""
-        entries = [entry for quarantine in self._quarantines() for entry in quarantine.values()]
+        quarantines = [quarantine for informer in self.informers for quarantine in runtime_of(informer).quarantines]
+        entries = [entry for quarantine in quarantines for entry in quarantine.values()]
         return sorted(entries, key=lambda entry: (str(entry.resource), entry.key))
 
-    def _quarantines(self) -> Sequence[Quarantine]:
-        """Return the quarantines of all current informers, for example in order to subscribe to them."""
-        return [quarantine for informer in self.informers for quarantine in informer._quarantines]
+
+def setup_of(factory: InformerFactory) -> FactorySetup:
+    """Return the internal state of a factory."""
+    return factory._setup

@@ -37,7 +37,7 @@ from informer._core.selectors import name_selector
 from informer._core.timers import EARLY
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._informers.options import InformerOptions
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import Page, Withheld
 from informer._listerwatcher.source_info import SourceInfo
 from informer._listerwatcher.storage_errors import is_storage_error
@@ -154,7 +154,7 @@ class Observer:
         Return None instead of False if the latest observation may be outdated.
         """
         async with informer.changes() as changes:
-            exists = informer._size or informer.health.quarantined
+            exists = runtime_of(informer).size or informer.health.quarantined
             latest = self._observation(await anext(changes)) if exists else Absent()
             while not await decide(latest):
                 if _now() + EARLY >= deadline:

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, overload
 
 from attrs import define, evolve
 
+from informer._cache.instances import instance_of
 from informer._client.http.api_client import find_api_client
 from informer._client.http.transport import CallsApi
 from informer._core.errors import QuarantinedError, WaitError
@@ -21,7 +22,6 @@ from informer._core.objects import KubeObject, is_recreated
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.seconds import as_optional_seconds
-from informer._informers.model_informer import instance_of
 from informer._waits.observer import Absent, Observation, Observer
 from informer._waits.summary import summarize
 

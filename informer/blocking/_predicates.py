@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from informer._core.loop_thread import CallBack
 from informer._core.tasks import create_task
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._informers.waiting import satisfies
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ async def wait_until(
     timeout: float | None,  # noqa: ASYNC109 - part of the error's text
 ) -> T | None:
     """Wait like `informer.wait_until`, but call the predicate through `call_back`."""
-    states: deque[T | None] = deque(maxlen=informer._options.max_backlog)
+    states: deque[T | None] = deque(maxlen=runtime_of(informer).options.max_backlog)
     wakeup = asyncio.Event()
 
     def record(state: T | None) -> bool:

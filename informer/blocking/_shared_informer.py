@@ -15,9 +15,9 @@ from typing import Any, Generic, NoReturn, Self, TypeVar, cast
 
 from attrs import evolve
 
-from informer._cache.delta_queue import ChangeIterator
+from informer._cache.delta_queue import ChangeIterator, take_in_thread, wait_for_change
 from informer._cache.handlers import Handler
-from informer._cache.lister import Index, Lister
+from informer._cache.lister import Index, Lister, freeze_when
 from informer._client.shard import Shard
 from informer._core.arguments import wrong_type
 from informer._core.changes import Change
@@ -29,6 +29,7 @@ from informer._core.resource import Resource
 from informer._core.seconds import as_optional_seconds
 from informer._health.status import Health
 from informer._informers import shared_informer
+from informer._informers.shared_informer import runtime_of
 from informer.blocking import _predicates as predicates
 from informer.blocking._callbacks import for_thread, require_plain
 from informer.blocking._lifetime import STOP_SECONDS, Lifetime
@@ -51,7 +52,7 @@ class SharedInformer(Generic[T]):
         self._lifetime = lifetime
         self._twin = twin
         self._removed_handlers: list[Handler[T]] = []  # by `_remove_handlers`, whose every caller has to wait for them
-        twin.lister._why_frozen = lifetime.why_frozen
+        freeze_when(twin.lister, lifetime.why_frozen)
 
     def __repr__(self) -> str:
         return f"blocking.SharedInformer({self.name}, {self.health.state})"
@@ -200,7 +201,7 @@ class SharedInformer(Generic[T]):
             InformerError: The factory was started before a fork.
         """
         self._lifetime.wait_for_stop(self._twin.stopped)
-        return self._twin._bug
+        return runtime_of(self._twin).bug
 
     def add_namespace(self, namespace: str, /, *, timeout: float | timedelta | None = None) -> None:
         """Start watching one more namespace, and wait until it has synced.
@@ -352,7 +353,7 @@ class SharedInformer(Generic[T]):
 
         async def remove_all() -> list[Handler[T]]:
             """Return the handlers whose last call has returned."""
-            self._removed_handlers += cast("list[Handler[T]]", self._twin._registrations)
+            self._removed_handlers += cast("list[Handler[T]]", runtime_of(self._twin).registrations)
             handlers = [*self._removed_handlers]
             for handler in handlers:  # No handler may begin another call during the wait for the first one.
                 handler.remove_nowait()
@@ -364,7 +365,7 @@ class SharedInformer(Generic[T]):
                 message = "handler %s is still running, and remove_informer() no longer waits for it"
                 for name in [handler.name for handler in handlers if handler.call is not None]:
                     _log.warning(message, name, extra={"handler": name})
-            if self._twin._ending:
+            if runtime_of(self._twin).ending:
                 return []
             return [handler for handler in handlers if handler.call is None]
 
@@ -436,11 +437,11 @@ class _Changes(Generic[T]):
 
     def __next__(self) -> Change[T]:
         while not self._has_ended():
-            change = None if self._lifetime.why_frozen() else self._twin._take_in_thread()
+            change = None if self._lifetime.why_frozen() else take_in_thread(self._twin)
             if change is not None:
                 return change
             try:
-                if not self._lifetime.run(self._twin._wait):
+                if not self._lifetime.run(lambda: wait_for_change(self._twin)):
                     break
             except InformerError:
                 if not self._has_ended():
@@ -448,7 +449,7 @@ class _Changes(Generic[T]):
         raise StopIteration
 
     def _has_ended(self) -> bool:
-        return self.left or self._lifetime.stopping or self._informer._removed
+        return self.left or self._lifetime.stopping or runtime_of(self._informer).removed
 
 
 class Registration:

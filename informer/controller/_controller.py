@@ -11,6 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
 from eviction import Requeue
+from informer._cache.instances import instance_of
 from informer._core.arguments import describe_argument, require_string
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import (
@@ -24,8 +25,7 @@ from informer._core.errors import (
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject, make_key
 from informer._core.quarantined import QuarantinedObject
-from informer._informers.model_informer import instance_of
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._models.reader import ModelledObject, UnfitError
 from informer.controller._context import Context
 from informer.controller._finalizers import remove_finalizer
@@ -98,7 +98,7 @@ class Controller(Runner, Generic[M]):
         self._finalizer = ""
         self._formerly: frozenset[str] = frozenset()
         self._finalize: Finalize[M] | None = None
-        self._unselected = Unselected(informer, self.add, self._terminating)
+        self._unselected = Unselected(runtime_of(informer), self.add, self._terminating)
         self._on_deleted: Callable[[M], object] | None = None
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
@@ -280,7 +280,7 @@ class Controller(Runner, Generic[M]):
     # ------------------------------------------------------------------ running
 
     def _all_keys(self) -> Iterable[str]:
-        states = [scope.cache.state for scope in self.informer._scopes.values()]
+        states = [scope.cache.state for scope in runtime_of(self.informer).scopes.values()]
         return chain(*[[*state.items, *state.quarantined] for state in states])
 
     def _helpers(self) -> Iterable[Work]:
@@ -359,7 +359,7 @@ class Controller(Runner, Generic[M]):
         """Return the object to pass to the caller's function. A model is instantiated anew, as the function may modify
         it.
         """
-        reader = self.informer._reader
+        reader = runtime_of(self.informer).reader
         if reader is None or isinstance(obj, QuarantinedObject):
             writes.on_call(obj)
             return obj
@@ -376,7 +376,7 @@ class Controller(Runner, Generic[M]):
 
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:
         try:
-            found: object = self.informer._stored.get(key)
+            found: object = runtime_of(self.informer).stored.get(key)
         except QuarantinedError as error:
             return error.entry
         # If the namespace has not synced yet, its initial list will enqueue the key again.

@@ -32,7 +32,7 @@ from informer._core.errors import ApiError, InformerError, SyncError
 from informer._core.tasks import TaskGroup
 from informer._informers import waiting
 from informer._informers.scope import Scope
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 
 _log = logging.getLogger("informer.controller")
 
@@ -122,13 +122,13 @@ class Gate:
 
     def has_namespace(self, informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
         """Return False if an informer's separate cache for this namespace has not synced or is being listed again."""
-        scopes = (informer._scopes.get(namespace) for informer in informers)
+        scopes = (runtime_of(informer).scopes.get(namespace) for informer in informers)
         return not namespace or all(one is None or (one.cache.synced and one not in self._relisting) for one in scopes)
 
     async def _handlers_synced(self) -> bool:
         try:
             for informer in self.informers():
-                for handler in informer._registrations if informer.lister.synced else ():
+                for handler in runtime_of(informer).registrations if informer.lister.synced else ():
                     await handler.wait_for_sync(timeout=LATE_SECONDS)
         except InformerError as error:  # The handler is too slow, or it was removed during the wait.
             self._warn(f": {error}")
@@ -141,7 +141,7 @@ class Gate:
 
     def scopes(self) -> Sequence[Scope[Any]]:
         """Return the scopes of all informers."""
-        return [scope for informer in self.informers() for scope in informer._scopes.values()]
+        return [scope for informer in self.informers() for scope in runtime_of(informer).scopes.values()]
 
     def remind(self) -> None:
         """Log a warning about the scopes that are late, at most once every five minutes."""
@@ -164,7 +164,7 @@ class Gate:
         return [
             (one, scope)
             for one in self.informers()
-            for scope in one._scopes.values()
+            for scope in runtime_of(one).scopes.values()
             if not scope.cache.readable or scope in self._relisting
         ]
 
@@ -185,12 +185,14 @@ class Gate:
             return False
         needed, own = self.needed_by(controller), controller.informer
         lacking = [(informer, scope) for informer, scope in self._missing() if informer in needed]
-        if any("" in informer._scopes for informer, _ in lacking):  # The missing scope covers all namespaces.
+        if any(
+            "" in runtime_of(informer).scopes for informer, _ in lacking
+        ):  # The missing scope covers all namespaces.
             return False
         # A singleton or a cluster-scoped object may depend on any namespace.
         if own is None or not own.resource.namespaced:
             return all(_is_being_added(scope) for _, scope in lacking)
-        return any(self.has_namespace(needed, namespace) for namespace in own._scopes or [""])
+        return any(self.has_namespace(needed, namespace) for namespace in runtime_of(own).scopes or [""])
 
     def _holds_up_everything(self, informer: SharedInformer[Any], scope: Scope[Any]) -> bool:
         has_own_handler = scope.cache.handlers.consumers > self._listeners(informer)
@@ -247,7 +249,7 @@ def _is_being_added(scope: Scope[Any]) -> bool:
 
 def _is_not_served(informer: SharedInformer[Any]) -> bool:
     """Return whether the informer's resource is not installed. If any namespace has synced, a 404 has another cause."""
-    scopes = informer._scopes.values()
+    scopes = runtime_of(informer).scopes.values()
     return not any(one.cache.synced for one in scopes) and any(
         isinstance(one.last_error, ApiError) and one.last_error.status == 404 for one in scopes
     )
@@ -255,4 +257,6 @@ def _is_not_served(informer: SharedInformer[Any]) -> bool:
 
 def _may_be_optional(informer: SharedInformer[Any]) -> bool:
     """Return whether `optional=True` is good advice. For a misspelled resource, it would only hide the mistake."""
-    return _is_not_served(informer) and not any(blames_resource(one.last_error) for one in informer._scopes.values())
+    return _is_not_served(informer) and not any(
+        blames_resource(one.last_error) for one in runtime_of(informer).scopes.values()
+    )

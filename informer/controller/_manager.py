@@ -36,7 +36,7 @@ from informer._core.tasks import QuietTask, TaskGroup, create_task
 from informer._health.probes import liveness, readiness
 from informer._informers.factory import InformerFactory
 from informer._informers.options import InformerOptions, options_or_default
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._controller import Controller, Reconcile
 from informer.controller._endpoints import serving
 from informer.controller._gate import Gate
@@ -530,7 +530,7 @@ class Manager:
         addresses.
         """
         ours = self._server
-        theirs = next((scope.info.origin.server for scope in informer._scopes.values()), "")
+        theirs = next((scope.info.origin.server for scope in runtime_of(informer).scopes.values()), "")
         if ours and theirs and ours != theirs:
             text = (
                 "controller %s: it reads %s from %s, but its writes go to %s, the cluster of manager %s, and so does each"
@@ -638,7 +638,7 @@ class Manager:
         The elector notices first: it polls every 2 s, while a failing informer may back off for a minute.
         """
         for informer in self.factory.informers:
-            for scope in informer._scopes.values():
+            for scope in runtime_of(informer).scopes.values():
                 if scope.reflector is not None:
                     scope.reflector.retry_now()
 
@@ -736,13 +736,13 @@ class Manager:
     def _awaited_informers(self) -> Sequence[SharedInformer[Any]]:
         """Return the factory's informers, and any other informer of this cluster that triggers a controller."""
         informers = [*self._informers()]
-        known = {id(informer._origin) for informer in informers}
+        known = {id(runtime_of(informer).origin) for informer in informers}
         for controller in self._controllers.values():
             for informer in controller._listens_to:
-                origin = informer._origin
+                origin = runtime_of(informer).origin
                 if id(origin) in known or not origin.server or origin.server != self._server:
                     continue  # it is the factory's, or of another cluster or a custom source
                 known.add(id(origin))
-                if not all(scope.cache.ended for scope in informer._scopes.values()):
+                if not all(scope.cache.ended for scope in runtime_of(informer).scopes.values()):
                     informers.append(informer)
         return informers

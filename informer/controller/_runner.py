@@ -20,7 +20,7 @@ from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.reads import current_reads
 from informer._core.tasks import TaskGroup
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._cache_wait import is_unseen
 from informer.controller._context import Context
 from informer.controller._failures import TerminalError, require_awaitable
@@ -226,7 +226,7 @@ class Runner(ABC):
         own = (
             None
             if self.informer is None or obj is None
-            else Reconciled(self.informer.resource, obj, self.informer._reader)
+            else Reconciled(self.informer.resource, obj, runtime_of(self.informer).reader)
         )
         writes = ReconcileWriter(writer, self.name, item.key, history, own)
         context = Context(writes, failures=item.failures)

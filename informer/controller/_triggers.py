@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypeVar, get_type_hints
 from attrs import define, field
 
 from informer._cache.handlers import Registration
+from informer._cache.instances import instance_of
 from informer._core.arguments import require_instance
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import (
@@ -20,8 +21,7 @@ from informer._core.errors import (
 )
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer._informers.model_informer import instance_of
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._cache_wait import is_terminating
 from informer.controller._gate import HeldKeys
 from informer.controller._run import Run
@@ -112,7 +112,7 @@ class Triggers:
                         log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
 
         self.listens_to.append(informer)
-        handler = informer._add_stored_handler(handle, f"controller {self.name}")
+        handler = runtime_of(informer).add_stored_handler(handle, f"controller {self.name}")
         if reads_withheld:
             handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
         self.handlers.append(handler)
@@ -165,7 +165,7 @@ def require_whole_objects(informer: SharedInformer[Any]) -> None:
     """
     if _caches_only_instances(informer):
         raise needs_model(informer)
-    result: object = informer._decode
+    result: object = runtime_of(informer).decode
     if not isinstance(result, type):
         with suppress(Exception):  # There is no `decode`, or its type hints cannot be resolved.
             result = get_type_hints(result).get("return")
@@ -186,7 +186,7 @@ def needs_model(informer: SharedInformer[Any]) -> TypeError:
 
 def _caches_only_instances(informer: SharedInformer[Any]) -> bool:
     """Return whether the informer was assembled by hand around a `DegradedListerWatcher` with a model."""
-    scope = informer._scopes.get("")
+    scope = runtime_of(informer).scopes.get("")
     return scope is not None and scope.info.yields_instances
 
 

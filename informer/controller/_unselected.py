@@ -23,8 +23,9 @@ from informer._core.selectors import field_terms, is_immutable_term
 from informer._core.tasks import TaskGroup
 from informer._health.metrics import Recorder
 from informer._health.status import ConnectionStatus
+from informer._informers.runtime import InformerRuntime
 from informer._informers.scope import Scope
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Withheld
 from informer._listerwatcher.source_info import Origin
 from informer.controller._stuck import Terminating
@@ -35,8 +36,9 @@ _POLL_SECONDS = 5.0
 
 def require_choice(informer: SharedInformer[Any], *, unselected: bool | None) -> None:
     """Raise unless the argument `unselected` says what happens to an object that stops matching the selectors."""
-    is_from_factory = informer._unselected is not None
-    if not is_from_factory and not any(_can_be_left(scope.info.origin) for scope in informer._scopes.values()):
+    runtime = runtime_of(informer)
+    is_from_factory = runtime.unselected is not None
+    if not is_from_factory and not any(_can_be_left(scope.info.origin) for scope in runtime.scopes.values()):
         return
     if unselected is None:
         raise TypeError(
@@ -60,14 +62,14 @@ class Unselected:
     """Tracks the keys of objects that may be unselected, and checks them against the API server.
 
     Attributes:
-        informer: The controller's informer.
+        informer: The runtime of the controller's informer.
         add: Adds a key to the controller's work queue.
         terminating: The controller's record of terminating objects, to which unselected ones are added.
         finalizers: The finalizer's current and former names. It is empty unless the finalizer has `unselected=True`.
         suspects: The UID for each key that the controller must `read` from the server if it is not in the cache.
     """
 
-    informer: SharedInformer[Any]
+    informer: InformerRuntime[Any]
     add: Callable[[str], None]
     terminating: Terminating
     finalizers: frozenset[str] = frozenset()
@@ -82,7 +84,7 @@ class Unselected:
         skipped.
         """
         obj = change.object
-        if not (self.finalizers and self.informer._unselected) or self._finalized.pop(obj.key, None) == obj.uid:
+        if not (self.finalizers and self.informer.unselected) or self._finalized.pop(obj.key, None) == obj.uid:
             return
         if change.final_state_unknown or self.finalizers.intersection(obj.metadata.finalizers):
             self.suspects[obj.key] = obj.uid
@@ -94,7 +96,7 @@ class Unselected:
         if self.suspects.get(obj.key) == obj.uid:
             self.terminating.forget(obj.key)
             del self.suspects[obj.key]
-        elif self.finalizers and self.informer._unselected:
+        elif self.finalizers and self.informer.unselected:
             self._finalized[obj.key] = obj.uid
 
     async def read(self, key: str) -> KubeObject | QuarantinedObject | None:
@@ -103,7 +105,7 @@ class Unselected:
         Raises:
             InformerError: The request failed. The key stays in `suspects`.
         """
-        assert self.informer._unselected is not None
+        assert self.informer.unselected is not None
         namespace, _, name = key.rpartition("/")
         # Remove the key before the request, because it may become a suspect again meanwhile.
         uid = self.suspects.pop(key)
@@ -112,7 +114,7 @@ class Unselected:
             self.terminating.forget(key)
             return None
         try:
-            page = await self.informer._unselected(namespace, name).list(ListOptions(resource_version="", limit=None))
+            page = await self.informer.unselected(namespace, name).list(ListOptions(resource_version="", limit=None))
         except Exception:
             self.suspects.setdefault(key, uid)
             raise
@@ -138,7 +140,7 @@ class Unselected:
             self._trackers[scope].follow(obj)
 
     def _scope_of(self, key: str) -> Scope[KubeObject] | None:
-        return self.informer._scopes.get("") or self.informer._scopes.get(key.rpartition("/")[0])
+        return self.informer.scopes.get("") or self.informer.scopes.get(key.rpartition("/")[0])
 
     async def run(self) -> None:
         """Run a `_Tracker` for each synced scope if unselected objects are to be finalized. This runs until it is
@@ -146,8 +148,8 @@ class Unselected:
         """
         running: dict[Scope[KubeObject], asyncio.Task[None]] = {}
         async with TaskGroup() as tasks:
-            while self.informer._unselected:
-                for namespace, scope in self.informer._scopes.items():
+            while self.informer.unselected:
+                for namespace, scope in self.informer.scopes.items():
                     if self.finalizers and scope.cache.synced and scope not in running:
                         tracker = self._trackers[scope] = _Tracker(self, scope)
                         running[scope] = tasks.create_task(tracker.run(namespace), name=f"unselected {scope.name}")
@@ -180,8 +182,8 @@ class _Tracker:
     _wanted: asyncio.Event = Factory(asyncio.Event)
 
     async def run(self, namespace: str) -> None:
-        assert self.owner.informer._unselected is not None
-        source, name = self.owner.informer._unselected(namespace, ""), f"{self.scope.name} without its selectors"
+        assert self.owner.informer.unselected is not None
+        source, name = self.owner.informer.unselected(namespace, ""), f"{self.scope.name} without its selectors"
         # All the reflectors share one rate limiter, so that a flapping label cannot cause a flood of lists.
         limiter = Limiter()
         while True:

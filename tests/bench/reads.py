@@ -190,7 +190,7 @@ async def controller(keys: int) -> dict[str, Any]:
     )
     async with informer:
         await informer.wait_for_sync()
-        for handler in informer._registrations:
+        for handler in informer._runtime.registrations:
             await handler.wait_for_sync()
         began = time.thread_time()
         running = asyncio.create_task(one._run(Mock(informers=lambda: [informer])))

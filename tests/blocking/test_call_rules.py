@@ -89,8 +89,8 @@ def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
         call(method)
     expected = ["default"] if method == "SharedInformer.remove_namespace" else ["default", "spare"]
     assert [*pods.health.namespaces] == expected
-    assert pods._twin._scopes["default"].cache._waiting == {}
-    assert pods._twin._scopes["default"].cache._version_waits == []
+    assert pods._twin._runtime.scopes["default"].cache._waiting == {}
+    assert pods._twin._runtime.scopes["default"].cache._version_waits == []
     eventually(lambda: not pods._lifetime.thread._tasks)
     assert (pods.health.synced, len(pods.lister)) == (True, 2)
 
@@ -171,7 +171,7 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
     monkeypatch.setattr("informer.blocking._shared_informer.wait_for_thread", lambda *_: pytest.fail("still waiting"))
     with ThreadPoolExecutor(1) as pool:
         removal = pool.submit(factory.remove_informer, pods)
-        eventually(lambda: not pods._twin._registrations)
+        eventually(lambda: not pods._twin._runtime.registrations)
         factory.stop(timeout=0)
     assert removal.result() is None
 

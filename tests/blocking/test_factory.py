@@ -228,7 +228,7 @@ def test_stop_waits_for_the_running_call(factory, pods):
     assert calls.next() == "a"
     with ThreadPoolExecutor() as pool:
         stopping = pool.submit(factory.stop, timeout=None)
-        eventually(lambda: not pods._twin._registrations)
+        eventually(lambda: not pods._twin._runtime.registrations)
         assert not stopping.done()
         ended.set()
     assert calls.next() == 2
@@ -304,7 +304,7 @@ def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
 
     def on_add(_):
         began.set()
-        eventually(lambda: not pods._twin._registrations)
+        eventually(lambda: not pods._twin._runtime.registrations)
         send()
         assert signalled.wait(SECONDS)
 

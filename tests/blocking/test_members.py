@@ -177,7 +177,7 @@ def test_wait_until_checks_each_version_in_the_calling_thread(server, factory):
     found = pods.wait_until("default/a", is_second, timeout=SECONDS)
     assert (type(found), number(found)) == (Pod, "2")
     assert seen == [(value, threading.current_thread()) for value in (None, "1", "2")]
-    assert pods._twin._scopes[""].cache._waiting == {}
+    assert pods._twin._runtime.scopes[""].cache._waiting == {}
 
 
 def test_zero_timeout_checks_the_predicate_once(pods):
@@ -207,7 +207,7 @@ def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monke
         if len(seen) == 1:
             touch_and_wait(server, pods, [1, 2, 3])
             pods._lifetime.call(timeouts.next().reschedule, 0)
-            eventually(lambda: not pods._twin._scopes[""].cache._waiting)
+            eventually(lambda: not pods._twin._runtime.scopes[""].cache._waiting)
 
     monkeypatch.setattr(asyncio, "timeout", timeout)
     with pytest.raises(TimeoutError):
@@ -310,7 +310,7 @@ def test_remove_informer_waits_for_a_running_handler(factory, pods):
     assert calls.next() == "a"
     with ThreadPoolExecutor(1) as pool:
         removal = pool.submit(factory.remove_informer, pods)
-        eventually(lambda: not pods._twin._registrations)
+        eventually(lambda: not pods._twin._runtime.registrations)
         assert not removal.done()
         release.set()
         removal.result()
@@ -377,7 +377,7 @@ def test_factory_cannot_remove_another_factorys_informer(client, factory, pods):
     with blocking.InformerFactory(client) as other, pytest.raises(ValueError, match="does not belong"):
         other.remove_informer(pods)
     registration.wait_for_sync()
-    assert len(pods._twin._registrations) == 1
+    assert len(pods._twin._runtime.registrations) == 1
 
 
 def test_wait_until_rejects_a_coroutine_as_the_result(pods):

@@ -124,7 +124,7 @@ def test_remove_waits_for_the_call_and_drops_pending_changes(pods):
 
     def on_add(obj):
         entered.set()
-        eventually(lambda: not pods._twin._registrations)
+        eventually(lambda: not pods._twin._runtime.registrations)
         calls.append(obj.name)
 
     registration = pods.add_handler(on_add=on_add)
@@ -194,7 +194,7 @@ def test_changes_yields_the_cache_and_then_each_change(server, pods):
         server.create(PODS, pod("c"))
         assert [type(next(changes)) for _ in range(4)] == [Added, Added, Updated, Removed]
     assert list(changes) == []
-    assert pods._twin._handlers.consumers == 0
+    assert pods._twin._runtime.handlers.consumers == 0
 
 
 def test_updates_are_coalesced_when_the_consumer_falls_behind(server, client):

@@ -503,7 +503,7 @@ async def test_handler_added_during_changes_misses_and_repeats_nothing(fake: Fak
             for _ in range(number % 4):
                 await asyncio.sleep(0)
         await settle()
-        state = informer._scopes[""].cache.state
+        state = informer._runtime.scopes[""].cache.state
         for replay in replays:
             replay.agrees({key: item.object.raw for key, item in state.items.items()}, set(state.quarantined))
 

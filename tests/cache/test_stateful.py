@@ -259,7 +259,7 @@ class Histories(RuleBasedStateMachine):
         return good, bad
 
     def in_step(self) -> bool:
-        state = self.informer._scopes[""].cache.state
+        state = self.informer._runtime.scopes[""].cache.state
         good, bad = self.expected()
         return (
             self.informer.health.synced
@@ -274,7 +274,7 @@ class Histories(RuleBasedStateMachine):
 
     def compare(self) -> None:
         good, bad = self.expected()
-        state = self.informer._scopes[""].cache.state
+        state = self.informer._runtime.scopes[""].cache.state
         assert state.items.keys() == good.keys()
         assert state.quarantined.keys() == bad
         assert self.in_step(), "the keys are right and some content is old"

@@ -351,7 +351,7 @@ async def test_handler_misses_nothing_while_others_come_and_go(source: FakeListe
         await settle()
         assert len(delivered) == 501
         assert [int(text.rpartition("@")[2]) for text in delivered] == [*range(2, 503)]
-        assert len(informer._handlers._queues) == 1  # nobody who went is still collected for
+        assert len(informer._runtime.handlers._queues) == 1  # nobody who went is still collected for
     assert not tasks()
 
 

@@ -67,7 +67,7 @@ async def test_cache_frees_old_entries_in_time_slices(monkeypatch) -> None:
         source.create(f"w{number}", {"drainTimeout": "1"})
     async with SharedInformer(DegradedListerWatcher(source, checks=DURATION)) as informer:
         await informer.wait_for_sync()
-        held = weakref.WeakSet(informer._scopes[""].cache.state.quarantined.values())
+        held = weakref.WeakSet(informer._runtime.scopes[""].cache.state.quarantined.values())
         monkeypatch.setattr(source, "list", Scripted(Page([], source.cluster.resource_version)).list)
         await asyncio.sleep(30)
         monkeypatch.setattr(TimeSlice, "expired", lambda _: True)

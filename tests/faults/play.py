@@ -558,7 +558,7 @@ class Play:
         missed the writes between, and nothing tells it. As long as its version lies ahead of the server's it must find out,
         if it can know that this server sends bookmarks.
         """
-        reflector, cache = self.informer._scopes[""].reflector, self.informer._scopes[""].cache
+        reflector, cache = self.informer._runtime.scopes[""].reflector, self.informer._runtime.scopes[""].cache
         assert reflector is not None
         ahead = cache.synced and int(cache.version or 0) > int(self.server.resource_version)
         return self.restored and not (ahead and reflector._state.restore_check.sends_bookmarks)
@@ -632,7 +632,7 @@ class Play:
         allowed = 1 + handlers + resync + self.mode.degraded
         assert len(ours) <= allowed, ours
         assert self.server.open_connections <= 2, "connections were left open"
-        cache = self.informer._scopes[""].cache
+        cache = self.informer._runtime.scopes[""].cache
         assert not cache._waiting
         assert not cache._version_waits
         assert len(cache.handlers.registered) == len(cache.handlers._queues) == handlers

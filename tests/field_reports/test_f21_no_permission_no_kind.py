@@ -96,7 +96,7 @@ def resources(follower: Follower) -> tuple[int, int, int]:
     return (
         len(asyncio.all_tasks()),
         len([*Path("/proc/self/fd").iterdir()]),
-        len(follower.informer._handlers.registered),
+        len(follower.informer._runtime.handlers.registered),
     )
 
 

@@ -152,7 +152,7 @@ async def test_stopped_or_crashed_informers_leave_no_series(registry: CollectorR
         await informer.wait_for_sync(timeout=10)
         assert f'informer="n{number}"' in generate_latest(registry).decode()
         if end == "bug":
-            informer._scopes[""].cache.resync = broken  # type: ignore[method-assign]
+            informer._runtime.scopes[""].cache.resync = broken  # type: ignore[method-assign]
             await informer.stopped()
         await informer.stop()
     assert [line for line in generate_latest(registry).splitlines() if not line.startswith(b"#")] == []
@@ -163,7 +163,7 @@ def test_metric_names_are_declared_to_the_registry(registry: CollectorRegistry):
     `restricted_registry` can filter by them, and another gauge named `informer_synced` is rejected.
     """
     observed = SharedInformer(source("a"))
-    observe(registry, *observed._scopes.values(), WIDGETS, "")
+    observe(registry, *observed._runtime.scopes.values(), WIDGETS, "")
     text = generate_latest(registry.restricted_registry(["informer_objects"])).decode()
     assert "informer_objects{" in text
     assert "informer_synced" not in text
@@ -214,7 +214,7 @@ async def test_stopped_informer_drops_its_metrics_without_garbage_collection(reg
         elif end == "in a factory":
             async with BackgroundTasks() as tasks:
                 informer = new()
-                informer._start_in(tasks)
+                informer._runtime.start_in(tasks)
                 await informer.wait_for_sync(timeout=10)
         else:
             async with new() as informer:

@@ -27,8 +27,8 @@ def crash_after(informer: SharedInformer, seconds: float) -> None:
     async def broken() -> None:
         raise Bug("died")
 
-    informer._scopes[""].cache.resync = broken  # type: ignore[method-assign]
-    informer._scopes[""].options = InformerOptions(resync_period=seconds)
+    informer._runtime.scopes[""].cache.resync = broken  # type: ignore[method-assign]
+    informer._runtime.scopes[""].options = InformerOptions(resync_period=seconds)
 
 
 def assert_no_leaked_tasks() -> None:

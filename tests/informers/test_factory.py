@@ -246,7 +246,7 @@ async def test_crash_of_one_informer_stops_the_factory(server: FakeApiServer, cl
         async with InformerFactory(client, options=InformerOptions(resync_period=10)) as factory:
             pods = factory.informer(PODS)
             widgets = factory.informer(WIDGETS)
-            widgets._scopes[""].cache.resync = broken  # type: ignore[method-assign]
+            widgets._runtime.scopes[""].cache.resync = broken  # type: ignore[method-assign]
             await factory.wait_for_sync(timeout=5)
             await asyncio.sleep(HOUR)
     assert pods.health.state == widgets.health.state == "stopped"
@@ -536,12 +536,12 @@ async def test_each_object_belongs_to_exactly_one_shard(server: FakeApiServer, s
         await asyncio.sleep(1)
         bad = [entry.key for one in informers for entry in one.lister.withheld()]
         known = [key for one in informers for key in one.lister] + bad
-        assert (sorted(known), all(one._size for one in informers)) == (sorted(keys), True)
+        assert (sorted(known), all(one._runtime.size for one in informers)) == (sorted(keys), True)
         for key in keys:
             server.patch(WIDGETS, key.partition("/")[2], {"spec": {"a": 1}}, namespace=key.partition("/")[0])
             server.delete(WIDGETS, key.partition("/")[2], namespace=key.partition("/")[0])
         await asyncio.sleep(1)
-        assert [one._size for one in informers] == [0, 0, 0]
+        assert [one._runtime.size for one in informers] == [0, 0, 0]
         assert sum(change_counts, Counter())["Removed"] == len(keys) - len(bad)
 
 

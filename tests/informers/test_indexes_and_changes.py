@@ -132,7 +132,7 @@ async def test_closing_the_event_iterator_frees_its_queue_and_unblocks_waiters()
         async with informer.changes() as changes:
             async for _ in changes:
                 break
-        assert informer._handlers._queues == []
+        assert informer._runtime.handlers._queues == []
         assert [change async for change in changes] == []
 
         async with informer.changes() as changes:
@@ -265,6 +265,6 @@ async def test_stop_while_an_index_is_built_fails_wait_for_sync(
             monkeypatch.setattr(TimeSlice, "expired", lambda _: True)  # index one object per iteration of the loop
             informer.add_index("name", lambda one: [one.name])
             ready = asyncio.create_task(informer.wait_for_sync())
-        assert not informer._readable
+        assert not informer._runtime.readable
         with pytest.raises(SyncError, match="an index is still being built"):
             await ready

@@ -28,7 +28,7 @@ async def broken() -> None:
 
 def crash_at_next_resync(informer: SharedInformer[KubeObject]) -> None:
     """The informer dies at its next resync."""
-    informer._scopes[""].cache.resync = broken  # type: ignore[method-assign]
+    informer._runtime.scopes[""].cache.resync = broken  # type: ignore[method-assign]
 
 
 RESYNC = InformerOptions(resync_period=10)

@@ -43,7 +43,7 @@ async def test_index_and_health_follow_every_change(seed: int) -> None:
             for color in "rgb":
                 expected = {obj.key for obj in lister.list() if obj["spec"]["color"] == color}
                 assert {obj.key for obj in lister.by_index("color", color)} == expected
-                holders = informer._group.namespaces_under("color", color)
+                holders = informer._runtime.group.namespaces_under("color", color)
                 assert set(holders) == {key.partition("/")[0] for key in expected}
             withheld = lister.withheld()
             for watched, health in informer.health.namespaces.items():

@@ -80,7 +80,7 @@ async def test_one_informer_serves_exactly_the_listed_namespaces(
     assert list(index.values()) == ["x"]
     assert lister.get("a1", namespace="a") is lister["a/a1"] is lister.get("a/a1")
     assert set(lister) == lister.keys() == {"a/a1", "b/b1"} == {*dict(lister.items())}
-    assert len(lister) == informer._size == 2
+    assert len(lister) == informer._runtime.size == 2
     assert lister.complete
     with pytest.raises(NotFoundError):
         lister.get("none", namespace="a")
@@ -249,8 +249,8 @@ def interleave(read: Callable[[], object], act: Callable[[], object], at: int) -
 READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
     "probes": lambda factory, _: (readiness(*factory.informers), liveness(*factory.informers)),
     "quarantined": lambda factory, _: factory.quarantined(),
-    "size": lambda _, informer: informer._size,
-    "readable": lambda _, informer: informer._readable,
+    "size": lambda _, informer: informer._runtime.size,
+    "readable": lambda _, informer: informer._runtime.readable,
     "selects": lambda _, informer: informer.selects({"metadata": {"namespace": "a"}}),
 }
 
@@ -264,7 +264,7 @@ async def test_reads_in_other_threads_survive_concurrent_additions(
     """
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
-    followed: Any = informer._scopes
+    followed: Any = informer._runtime.scopes
 
     def add() -> None:
         factory.informer(WIDGETS, namespace=f"n{len(followed)}")

@@ -27,8 +27,8 @@ async def test_list_for_the_resource_version_does_not_change_object_validity(was
         informer = factory.informer(WIDGETS, checks=[checks.known_bad(keys)])
         await informer.wait_for_sync(timeout=5)
         keys ^= {"a/x"}
-        await informer._scopes[""].reflector._check_version()
-        assert len(informer._quarantines[0]) == len(informer.lister.withheld()) == was_bad
+        await informer._runtime.scopes[""].reflector._check_version()
+        assert len(informer._runtime.quarantines[0]) == len(informer.lister.withheld()) == was_bad
 
 
 @pytest.mark.parametrize("how", ["watch", "relist", "remove_namespace"])

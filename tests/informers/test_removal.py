@@ -89,7 +89,7 @@ async def test_a_removed_informer_never_looks_empty(factory, options) -> None:
     for read in (lister.list, lister.withheld, lambda: lister.get("shop/a", None), lambda: len(lister), index.values):
         with pytest.raises(NotFollowedError, match="was removed"):
             read()
-    assert (lister.synced, lister.complete, widgets._readable, widgets.health.synced) == (False,) * 4
+    assert (lister.synced, lister.complete, widgets._runtime.readable, widgets.health.synced) == (False,) * 4
     for call in (widgets.wait_for_sync(), widgets.relist(), widgets.wait_until("shop/a", lambda one: one is None)):
         with pytest.raises(InformerError):
             await call
@@ -134,13 +134,13 @@ async def test_removing_an_informer_frees_its_cache(factory, options) -> None:
     widgets = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK], **options)
     widgets.add_handler(on_add=lambda _: None)
     await widgets.wait_for_sync(timeout=5)
-    kept = [weakref.ref(scope.cache.state) for scope in widgets._scopes.values()]
-    kept += map(weakref.ref, widgets._quarantines)
+    kept = [weakref.ref(scope.cache.state) for scope in widgets._runtime.scopes.values()]
+    kept += map(weakref.ref, widgets._runtime.quarantines)
     await factory.remove_informer(widgets)
     await asyncio.sleep(1)
     gc.collect()
     assert [reference() for reference in kept] == [None] * len(kept)
-    assert (widgets._size, factory.quarantined()) == (0, [])
+    assert (widgets._runtime.size, factory.quarantined()) == (0, [])
 
 
 async def test_new_informer_reuses_the_metric_labels_of_one_being_removed(factory, registry) -> None:
@@ -167,7 +167,7 @@ async def test_handler_can_remove_its_own_informer(factory, caplog: pytest.LogCa
 
     widgets.add_handler(on_add=remove)
     assert await asyncio.wait_for(widgets.stopped(), 5) is None
-    assert (factory.informers, widgets._scopes, caplog.messages) == ([], {}, [])
+    assert (factory.informers, widgets._runtime.scopes, caplog.messages) == ([], {}, [])
 
 
 async def test_removal_works_before_start_and_after_stop(factory) -> None:
@@ -179,7 +179,7 @@ async def test_removal_works_before_start_and_after_stop(factory) -> None:
     await pods.wait_for_sync(timeout=5)
     await factory.stop()
     await factory.remove_informer(pods)
-    assert (factory.informers, pods._scopes) == ([], {})
+    assert (factory.informers, pods._runtime.scopes) == ([], {})
 
 
 async def test_removal_rejects_a_resource_or_a_foreign_informer(factory) -> None:

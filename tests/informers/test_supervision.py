@@ -288,7 +288,7 @@ async def test_shutdown_of_a_handler_thread_fails_the_informer():
     """
     harness = Harness(in_thread=True)
     async with expect_failure(harness.informer) as error:
-        thread = harness.informer._handlers.registered[0]._thread
+        thread = harness.informer._runtime.handlers.registered[0]._thread
         assert thread is not None
         thread.shutdown(wait=False)
         harness.change()

@@ -399,7 +399,7 @@ async def test_an_event_concerns_only_the_waits_for_its_object(monkeypatch: pyte
     source, checked = FakeListerWatcher(WIDGETS), []
     async with SharedInformer(source) as informer:
         await informer.wait_for_sync()
-        cache = informer._scopes[""].cache
+        cache = informer._runtime.scopes[""].cache
         wait = cache.wait
         monkeypatch.setattr(cache, "wait", lambda met, **more: wait(lambda: checked.append(met) or met(), **more))
         waits = asyncio.gather(*(informer.wait_until(f"n/w{number}", bool, timeout=5) for number in range(50)))

@@ -38,7 +38,7 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     """Name on the wire to type, help and labels, as a registry exposes them after everything was counted once."""
     registry = CollectorRegistry()
     informer = SharedInformer(FakeListerWatcher(WIDGETS))
-    recorder = observe(registry, *informer._scopes.values(), str(WIDGETS), "all")
+    recorder = observe(registry, *informer._runtime.scopes.values(), str(WIDGETS), "all")
     recorder.request("list", "ok")
     recorder.event("added")
     recorder.undecodable()

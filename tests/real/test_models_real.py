@@ -118,7 +118,7 @@ async def test_built_in_kinds_decode_as_in_the_client(core: Cluster) -> None:
             # Other tests may fill the cluster, and the client takes a millisecond for an object.
             for key in sorted(informer.lister, key=lambda key: not key.startswith(pool.namespace))[:200]:
                 try:
-                    own = by_client(model, informer._stored[key].raw)
+                    own = by_client(model, informer._runtime.stored[key].raw)
                 except ValueError:  # a field that its class calls required
                     only_ours[model.__name__] += 1
                 else:

@@ -178,7 +178,7 @@ async def test_etcd_restore_is_detected_and_rolls_the_cache_back(
     await server.fill(cluster, widgets, namespace, 300)
     async with informer_of(cluster, widgets, InformerOptions(watch_timeout=8.0)) as seen:
         await until(lambda: len(seen.informer.lister) == 300)
-        reflector = seen.informer._scopes[""].reflector
+        reflector = seen.informer._runtime.scopes[""].reflector
         assert reflector is not None
         writes = 0
         async with asyncio.timeout(GIVE_UP_SECONDS):

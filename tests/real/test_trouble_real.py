@@ -58,10 +58,10 @@ async def test_optional_informer_tracks_crd_installation_and_removal(
         assert (informer.health.installed, forbidden.health.synced) == (False, False)
         await core.install({"metadata": {"name": f"gadgets.{gadgets.group}"}, "spec": spec}, gadgets)
         await core.create(gadgets, named(f"{namespace}/g"))
-        await until(lambda: informer._size == 1 and informer.health.installed)
+        await until(lambda: informer._runtime.size == 1 and informer.health.installed)
         await core.delete(CRDS, f"gadgets.{gadgets.group}")
         await until(lambda: not informer.health.installed)
-        assert informer._size == 0
+        assert informer._runtime.size == 0
 
 
 async def test_listing_an_optional_resource_detects_that_its_crd_was_deleted(core: Cluster) -> None:
@@ -100,13 +100,13 @@ async def test_unserved_version_is_not_treated_as_an_uninstall(core: Cluster) ->
     await core.discovered(widgets)
     async with InformerFactory(await core.api_client()) as factory:
         informer, name = factory.informer(widgets, optional=True), f"widgets.{widgets.group}"
-        await until(lambda: informer._size)
+        await until(lambda: informer._runtime.size)
         (old,) = (await core.get(CRDS, name))["spec"]["versions"]
         await core.patch(
             CRDS, name, {"spec": {"versions": [old | {"served": False}, old | {"name": "v2", "storage": False}]}}
         )
         await until(lambda: "only as v2" in str(informer.health.last_error))
-        assert (informer._size, informer.health.installed) == (1, True)
+        assert (informer._runtime.size, informer.health.installed) == (1, True)
 
 
 async def test_forbidden_namespace_does_not_block_the_others(core: Cluster) -> None:
@@ -148,7 +148,7 @@ async def test_finalizing_objects_outside_the_label_selector_is_opt_in(core: Clu
             manager.controller(informer, runs).finalizer(FINALIZER, finalized, unselected=unselected)
             await until(lambda: runs)
             await core.patch(CONFIG_MAPS, name, {"metadata": {"labels": None}}, namespace=namespace)
-            await until(lambda: not informer._size)
+            await until(lambda: not informer._runtime.size)
             assert not finalized
             if unselected:
                 await core.kubectl(
@@ -171,7 +171,9 @@ async def test_existing_objects_never_look_absent(core: Cluster) -> None:
         unwatched = factory.informer(CONFIG_MAPS, namespace=namespace)
         other_version = factory.informer(evolve(widgets, version="v9"), optional=True)
         cluster_scoped = factory.informer(namespaces)
-        await until(lambda: all(one._readable for one in factory.informers) and unwatched.health.state == "failing")
+        await until(
+            lambda: all(one._runtime.readable for one in factory.informers) and unwatched.health.state == "failing"
+        )
         for informer, reason in ((unwatched, "403"), (other_version, "only in other API versions")):
             with pytest.raises(IncompleteError, match=reason):
                 informer.lister.list(require_complete=True)

@@ -146,7 +146,7 @@ async def follow(
                                 entry.to_dict()
                             outlet.take(refused.value)
                         outlet.metrics(registry)
-                        outlet.take(informer._scopes[""].connection.last_error)  # type: ignore[union-attr]
+                        outlet.take(informer._runtime.scopes[""].connection.last_error)  # type: ignore[union-attr]
                     with pytest.raises(Exception) as missing:
                         informer.lister.get("nobody")
                     outlet.take(missing.value)

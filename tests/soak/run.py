@@ -177,7 +177,7 @@ class Soak:
             len(asyncio.all_tasks()),
             _sockets(),
             self.informer.backlog,
-            self.informer._size,
+            self.informer._runtime.size,
             self.informer.health.quarantined,
             self.heard,
         )

@@ -22,8 +22,8 @@ from informer._core.changes import Change
 from informer._core.errors import ApiError, SyncError
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer._informers.factory import InformerFactory, PrivateDecoder
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.factory import InformerFactory, PrivateDecoder, setup_of
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import ListOptions, WatchOptions
 
 _log = logging.getLogger("eviction.drain")
@@ -108,7 +108,7 @@ class OptionalWatch:
             self.retry_at = math.inf
             for informer, handler in zip(self.informers, self._handlers, strict=True):
                 await handler.remove()
-                if not informer._registrations:
+                if not runtime_of(informer).registrations:
                     await self._factory.remove_informer(informer)
             self.informers = []
             self._handlers = []
@@ -120,7 +120,9 @@ class OptionalWatch:
         ]
         self.retry_at = math.inf
         # The factory does not remove an informer that has a handler of this kind.
-        self._handlers = [informer._add_stored_handler(self._on_change, "drain") for informer in self.informers]
+        self._handlers = [
+            runtime_of(informer).add_stored_handler(self._on_change, "drain") for informer in self.informers
+        ]
         with suppress(TimeoutError, SyncError):  # the drain polls until the informers are live
             async with asyncio.timeout(_START_SECONDS):
                 for handler in self._handlers:
@@ -141,7 +143,7 @@ class OptionalWatch:
         return oldest
 
     async def _try_list_and_watch(self, resource: Resource) -> None:
-        client = Client(self._factory._api, self._factory.on_unauthorized)
+        client = Client(setup_of(self._factory).api, self._factory.on_unauthorized)
         source = client.source(resource, self._field_selectors[0])
         page = await source.list(ListOptions(limit=1))
         async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=1)):

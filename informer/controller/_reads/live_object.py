@@ -11,6 +11,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
+from informer._cache.instances import instance_of
 from informer._client.decoder import ItemDecoder
 from informer._client.http import single_request
 from informer._client.http.api_errors import status_error
@@ -19,7 +20,6 @@ from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._degraded.validator import Validator
-from informer._informers.model_informer import instance_of
 from informer._listerwatcher import timeouts
 from informer._listerwatcher.protocol import Withheld
 from informer._models.reader import Reader

@@ -18,7 +18,7 @@ from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.versions import is_decimal, is_older
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._models.reader import ModelledObject
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.send.results import LastWrite, ObjectId, Write, object_id
@@ -83,13 +83,13 @@ class ObservedState:
             return False  # it is a response of the server
         if isinstance(state, ModelledObject):
             return False
-        return any(informer._decode is not None for informer in self._writer.informers_of(resource))
+        return any(runtime_of(informer).decode is not None for informer in self._writer.informers_of(resource))
 
     def may_lack_managed_fields(self, resource: Resource, state: KubeObject) -> bool:
         """Return whether an informer may have removed `managedFields` from a state."""
         if self.may_be_decoded(resource, state):
             return True
-        return not all(informer._keeps_managed_fields for informer in self._writer.informers_of(resource))
+        return not all(runtime_of(informer).keeps_managed_fields for informer in self._writer.informers_of(resource))
 
     def is_whole(self, resource: Resource, state: KubeObject | QuarantinedObject) -> bool:
         """Return whether a field that is missing from a state is also missing on the server."""

@@ -24,7 +24,7 @@ async def factory(api):
 
 
 def handlers(factory):
-    return sum(len(informer._registrations) for informer in factory.informers)
+    return sum(len(informer._runtime.registrations) for informer in factory.informers)
 
 
 @pytest.mark.parametrize("names_its_node", [False, True])

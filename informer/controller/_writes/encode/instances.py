@@ -26,6 +26,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
 from informer._core.resource import Resource, built_in_kind
 from informer._informers.factory import PrivateDecoder
+from informer._informers.shared_informer import runtime_of
 from informer._models import write_back
 from informer._models.encoded import EncodedInstance, has_instances, instances_in
 from informer._models.overlay import Overlay
@@ -133,7 +134,7 @@ class InstanceWriter:
 
     def _reject_decoded_items(self, written: dict[str, Any]) -> None:
         """Raise TypeError for a list of instances that may have come from the cache of an informer with `decode`."""
-        decoders = (informer._decode for informer in self.writer.informers_of(self.resource))
+        decoders = (runtime_of(informer).decode for informer in self.writer.informers_of(self.resource))
         if all(isinstance(decode, PrivateDecoder | None) for decode in decoders):  # none of them is the caller's
             return
         for path, value in merge_patch.leaves(written):
@@ -178,7 +179,7 @@ class InstanceWriter:
     def _readers(self) -> list[Reader[Any]]:
         """The readers of all models in this `Manager`, beginning with the controller's own."""
         readers = [self.reconciled.reader] if self.reconciled else []
-        readers += [informer._reader for informer in self.writer.informers()]
+        readers += [runtime_of(informer).reader for informer in self.writer.informers()]
         readers += self.writer.readers.values()
         return [reader for reader in dict.fromkeys(readers) if reader is not None]
 

@@ -25,7 +25,7 @@ from informer._core.resource import Resource
 from informer._core.selectors import name_selector
 from informer._core.versions import is_older
 from informer._informers.scope import Scope
-from informer._informers.shared_informer import SharedInformer
+from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher import timeouts
 from informer._models.reader import Reader
 from informer.controller._failures import replaced
@@ -208,7 +208,7 @@ class Writer:
 
 def scope_of(informer: SharedInformer[Any], namespace: str) -> Scope[Any] | None:
     """Return the part of an informer that covers a namespace, or None if the informer does not watch it."""
-    return informer._scopes.get("") or informer._scopes.get(namespace)
+    return runtime_of(informer).scopes.get("") or runtime_of(informer).scopes.get(namespace)
 
 
 def _is_better(one: KubeObject, other: KubeObject) -> bool:
