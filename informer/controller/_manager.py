@@ -656,7 +656,7 @@ class Manager:
             events,
             count,
             self._awaited_informers,
-            lambda: [one.informer.resource for one in self._controllers.values() if one.informer is not None],
+            lambda: {one.name: one.informer for one in self._controllers.values() if one.informer is not None},
         )
         count_leader(self._registry, self.name, +1)
         try:

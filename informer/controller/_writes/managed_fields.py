@@ -17,7 +17,9 @@ from typing import Any, TypeAlias
 from informer._codec.raw_json import decode_json
 from informer._core.errors import ContentNotKeptError
 from informer._core.objects import KubeObject
+from informer._core.problems import path_text
 from informer._core.quarantined import QuarantinedObject
+from informer._core.quoting import MASK, may_quote_key
 
 Path: TypeAlias = tuple[str | int, ...]
 """The field names and list indexes that lead to a value in an object."""
@@ -87,6 +89,12 @@ def _paths(fields: Mapping[str, Any], parent: FieldPath) -> Iterator[FieldPath]:
             yield from _paths(children, (*parent, step))
         else:
             yield (*parent, step)
+
+
+def field_text(path: FieldPath) -> str:
+    """Return the names in a path, for a message. It omits the keys of list items, which are values of the object."""
+    names = (step.removeprefix("f:") for step in path if step.startswith("f:"))
+    return path_text(name if may_quote_key(name) else MASK for name in names)
 
 
 def with_fields(entry: Entry, paths: Collection[FieldPath]) -> Entry:

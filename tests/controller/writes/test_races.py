@@ -43,7 +43,7 @@ class Scene:
     # ------------------------------------------------------------------ the user
 
     async def _send(self, method: str, resource: Resource, name: str | None, **options: Any) -> Any:
-        path = resource.path(self.namespace, name)
+        path = resource.path(self.namespace if resource.namespaced else None, name)
         return json.loads(await request(self.api, method, path, query={"fieldManager": "user"}, timeout=60, **options))
 
     async def create(self, resource: Resource, name: str = "c", **content: Any) -> Any:

@@ -1,7 +1,7 @@
 """Decide whether a call may apply, reuse or delete an existing object, and raise the error that says why not.
 
 `provenance.is_own` tells whether an object is the operator's own. Any other object must be adopted first, and an object
-of another controller is never adopted.
+of another controller is not adopted.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Sequence
-from typing import NoReturn
+from collections.abc import Mapping, Sequence
+from typing import Any, NoReturn
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._failures import Refusal, RetryError
-from informer.controller._writes.managed_fields import applied_fields, owner_uids
+from informer.controller._writes.managed_fields import StepLookup, applied_fields, applied_paths, field_text, owner_uids
 from informer.controller._writes.ownership.owner_references import (
     Reference,
     controller_of,
@@ -32,6 +32,7 @@ from informer.controller._writes.ownership.provenance import (
     has_creator,
     is_own,
     is_reconciled_or_its_child,
+    owns_marker,
 )
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
@@ -48,6 +49,7 @@ async def require_appliable(
     obj: KubeObject,
     wanted: Sequence[Reference],
     *,
+    adopt: bool,
     is_permitted: bool,
     takes_fields: bool,
 ) -> None:
@@ -58,7 +60,8 @@ async def require_appliable(
         resource: The resource of the object.
         obj: The existing object.
         wanted: The owner references that the apply would set.
-        is_permitted: The apply may write the object even if it is not the operator's own, as with `adopt=True`.
+        adopt: The caller has passed `adopt=True`.
+        is_permitted: The apply may write the object even if nothing in it shows that it is the operator's own.
         takes_fields: The apply has a `take_fields_of` that would take fields from other field managers.
 
     Raises:
@@ -67,15 +70,22 @@ async def require_appliable(
     """
     if is_reconciled_or_its_child(reconcile, obj):
         return
-    may_write = is_permitted or is_own(reconcile, obj)
+    may_write = adopt or is_permitted or is_own(reconcile, resource, obj)
     controller = controller_of(references_of(obj))
     if controller:
         names_controller = controller["uid"] in {one["uid"] for one in wanted}
         leaves_controller_alone = not takes_fields and not controller_of(wanted)
-        if not (may_write and (names_controller or leaves_controller_alone)):
+        if may_write and (names_controller or leaves_controller_alone):
+            return
+        if not (_is_never_collected(reconcile, obj) and await _is_predecessor(reconcile, controller)):
             await _reject_controlled(reconcile, resource, obj, controller)
+        if not adopt:
+            raise Refusal(resource, obj.key, "belongs to another controller").error(
+                f"{resource} {obj.key} belongs to another {controller['kind']} named {controller['name']}."
+                " If that was deleted, pass adopt=True to take the object over, because Kubernetes never collects it"
+            )
     elif not may_write:
-        raise ValueError(
+        raise Refusal(resource, obj.key, "belongs to someone else").error(
             f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
             " Choose another name, pass shared=True to only add fields, or pass adopt=True to take over all such objects."
             f" To make it the operator's own, as after a restore, run: {hand_over_command(reconcile, resource, obj)}"
@@ -88,8 +98,8 @@ async def other_parent(reconcile: ReconcileWriter, obj: KubeObject, wanted: Sequ
     if controller is None or controller["uid"] in {reconcile.uid, *(one["uid"] for one in wanted)}:
         return None
     group, kind, _, _ = identity(controller)
-    for resource in reconcile.writer.reconciled_resources():
-        if resource.group == group and await reconcile.writer.kind_of.matches(resource, kind):
+    for informer in reconcile.writer.reconciled_informers().values():
+        if informer.resource.group == group and await reconcile.writer.kind_of.matches(informer.resource, kind):
             return controller
     return None
 
@@ -107,9 +117,28 @@ async def require_no_other_parent(
         await require_no_earlier_owner(reconcile, resource, obj)
         # The parent would restore its child after `adopt=True`, so the two controllers would fight.
         advice = ", or use patch" if obj.uid == reconcile.uid else " to only add fields, or adopt=True to replace them"
-        raise ValueError(
+        raise Refusal(resource, obj.key, "was applied for another object").error(
             f"{resource} {obj.key} was applied for {parent['kind']} {parent['name']}, and this apply would remove those"
             f" fields and that owner. Pass shared=True{advice}"
+        )
+
+
+async def require_content_kept(
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, body: Mapping[str, Any]
+) -> None:
+    """Raise if an apply to the reconciled object would remove content that another object's reconcile has applied."""
+    manager = reconcile.writer.name
+    parent = await other_parent(reconcile, obj, ())
+    is_child = parent is not None and parent["uid"] in owner_uids(obj, {manager})
+    if not is_child and not owns_marker(obj, manager):
+        return
+    lookup = StepLookup()
+    content = (path for path in applied_paths(obj, manager) if path[0] != "f:metadata")
+    removed = [path for path in content if not lookup.has_field(body, path)]
+    if removed:
+        raise Refusal(resource, obj.key, "was applied for another object").error(
+            f"{resource} {obj.key} was applied by another reconcile, and this apply would remove its"
+            f" {field_text(min(removed))}. Pass shared=True, or use patch"
         )
 
 
@@ -118,7 +147,7 @@ def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: Kube
     if references_of(obj) or reconcile.writer.name in applied_fields(obj):
         return  # in the second case it may be a child that was orphaned, or that was applied with `owned=False`
     if contributors(reconcile, obj) - {contributor_name(reconcile)}:
-        raise ValueError(
+        raise Refusal(resource, obj.key, "is shared by other objects").error(
             f"{resource} {obj.key} has fields that other reconciles have applied with shared=True, and they would be"
             " deleted with its owner. Choose another name, pass shared=True, or pass adopt=True to become the owner"
         )
@@ -126,7 +155,7 @@ def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: Kube
 
 def field_conflict(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, conflict: str) -> ValueError:
     """Return the error for a shared apply that would overwrite another manager's field in someone else's object."""
-    return ValueError(
+    return Refusal(resource, obj.key, "has a field that someone else has set").error(
         f"{resource} {obj.key} exists and this operator has not made it, so shared=True may only add fields: {conflict}."
         " Leave those fields out, or pass adopt=True to overwrite them."
         f" To make it the operator's own, run: {hand_over_command(reconcile, resource, obj)}"
@@ -147,11 +176,11 @@ async def require_reusable(
     wanted_controller = controller_of(wanted)
     if wanted_controller is None or wanted_controller["uid"] == controller["uid"]:
         return
-    if await _is_of_reconciled_kind(reconcile, controller) or is_own(reconcile, obj):
+    if await _is_of_reconciled_kind(reconcile, controller) or is_own(reconcile, resource, obj):
         await _reject_controlled(reconcile, resource, obj, controller)
 
 
-async def is_foreign(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+async def is_foreign(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether an object is someone else's, so that `delete` must leave it unless the caller insists."""
     references = references_of(obj)
     if reconcile.reconciled and reconcile.uid in {obj.uid, *(one["uid"] for one in references)}:
@@ -159,7 +188,7 @@ async def is_foreign(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
     controller = controller_of(references)
     if controller and await _is_of_reconciled_kind(reconcile, controller):
         return True  # the operator may have made it, but for another parent
-    return not is_own(reconcile, obj)
+    return not is_own(reconcile, resource, obj)
 
 
 def is_dependent(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -206,12 +235,24 @@ async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resourc
     The predecessor had the same name and another uid. The garbage collector is about to delete its dependents.
     """
     controller = controller_of(references_of(obj))
-    if reconcile.reconciled is None or controller is None or controller["uid"] == reconcile.uid:
+    if controller is None or _is_never_collected(reconcile, obj):
         return
-    if identity(controller)[:3] == identity(await controller_reference(reconcile))[:3]:
+    if await _is_predecessor(reconcile, controller):
         earlier = f"{controller['kind']} {controller['name']}"
         _warn_if_not_collected(reconcile, resource, obj, earlier)
         raise RetryError(f"{resource} {obj.key} still belongs to an earlier {earlier}, with which it goes")
+
+
+async def _is_predecessor(reconcile: ReconcileWriter, owner: Reference) -> bool:
+    """Return whether an owner has the kind and the name of the reconciled object, but another uid."""
+    if reconcile.reconciled is None or owner["uid"] == reconcile.uid:
+        return False
+    return identity(owner)[:3] == identity(await controller_reference(reconcile))[:3]
+
+
+def _is_never_collected(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether an object is cluster-scoped, so that the garbage collector ignores owners of a namespaced kind."""
+    return bool(reconcile.namespace) and not obj.namespace
 
 
 def _warn_if_not_collected(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, owner: str) -> None:

@@ -121,7 +121,7 @@ async def _add_owner(reconcile: ReconcileWriter, resource: Resource, key: str, d
         live = await reconcile.writer.read_by_patch(resource, key)
     if live is None or live.uid != deferred.uid or references_of(live):
         return  # the object was deleted or recreated, or someone has given it an owner
-    if deferred.is_loaded and not _may_be_made_by_finalizer(reconcile, live):
+    if deferred.is_loaded and not _may_be_made_by_finalizer(reconcile, resource, live):
         return
     metadata = {"uid": live.uid, "resourceVersion": live.resource_version, "ownerReferences": [deferred.reference]}
     await reconcile.write(resource, key, Request.merge_patch({"metadata": metadata}))
@@ -142,7 +142,7 @@ async def _in_served_version(reconcile: ReconcileWriter, resource: Resource, err
     return evolve(resource, version=versions[0]) if versions else None
 
 
-def _may_be_made_by_finalizer(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+def _may_be_made_by_finalizer(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether the operator has created an object since the deletion of the reconciled object began.
 
     A user can edit the annotation, and must not be able to get any other object deleted that way.
@@ -153,7 +153,7 @@ def _may_be_made_by_finalizer(reconcile: ReconcileWriter, obj: KubeObject) -> bo
     if isinstance(reconcile.object, KubeObject):  # the deletionTimestamp of a pod is the end of its grace period
         deleted -= timedelta(seconds=reconcile.object["metadata"].get("deletionGracePeriodSeconds") or 0)
     created = datetime.fromisoformat(obj["metadata"]["creationTimestamp"])
-    return created >= deleted - _CLOCK_SKEW and is_own(reconcile, obj)
+    return created >= deleted - _CLOCK_SKEW and is_own(reconcile, resource, obj)
 
 
 # ---------------------------------------------------------------------- surviving a restart

@@ -31,10 +31,17 @@ from informer.controller._writes.send.request import Request
 MARKER_ANNOTATION = "kube-informer/applied-by"
 """An annotation that we apply so that we still own one field after a person has edited all the others.
 
+In a kind that the `Manager` reconciles, it also tells the apply that has made an object from an apply of the object's own
+reconcile, which has the same field manager.
+
 Its value proves nothing. What counts is that `managedFields` lists it under one of the operator's field managers.
 """
 _HAND_OVER_ANNOTATION = "kube-informer/handed-over-to"
 """The annotation with which a person makes an object the operator's own."""
+_TAGS = {("f:metadata", "f:labels"), ("f:metadata", "f:annotations"), ("f:metadata", "f:finalizers")}
+"""The fields that controllers add to the objects of users."""
+_NAMESPACE_NAME = ("f:metadata", "f:labels", "f:kubernetes.io/metadata.name")
+"""A Namespace has no content, but the server attributes this label to the client that has created it with a POST."""
 
 
 def creator_name(reconcile: ReconcileWriter) -> str:
@@ -52,11 +59,11 @@ def contributor_name(reconcile: ReconcileWriter) -> str:
     return manager_name(reconcile.writer.name, reconcile.controller)
 
 
-def is_own(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+def is_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether an object is the operator's own. Another object may control it nevertheless."""
     if is_reconciled_or_its_child(reconcile, obj):
         return True
-    return has_lasting_evidence(reconcile, obj) or _has_only_our_fields(reconcile, obj)
+    return has_lasting_evidence(reconcile, resource, obj) or _has_only_our_fields(reconcile, obj)
 
 
 def is_reconciled_or_its_child(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -75,13 +82,28 @@ def contributors(reconcile: ReconcileWriter, obj: KubeObject) -> set[str]:
     return {manager for manager in applied_fields(obj) if manager.startswith(prefix)} - {creator_name(reconcile)}
 
 
-def has_lasting_evidence(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+def has_lasting_evidence(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether an object is ours for a reason that still holds after another client has added a field."""
-    if reconcile.writer.name in applied_fields(obj) or has_creator(reconcile, obj):
+    if reconcile.writer.name in applied_fields(obj) and not _may_be_only_tagged(reconcile, resource, obj):
+        return True
+    if has_creator(reconcile, obj):
         return True
     if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
         return True
     return owns_marker(obj, *contributors(reconcile, obj))
+
+
+def _may_be_only_tagged(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
+    """Return whether our apply may be that of a controller which has reconciled and labelled another client's object."""
+    name = reconcile.writer.name
+    if not reconcile.writer.reconciles(resource) or owns_marker(obj, name):
+        return False
+    if any(path[:2] not in _TAGS for path in applied_paths(obj, name)):
+        return False
+    # An object of an earlier release may lack the marker, and a person's annotation must not make it someone else's.
+    ours = {name, *contributors(reconcile, obj)}
+    theirs = (entry for entry in entries(obj) if entry.get("manager") not in ours and not entry.get("subresource"))
+    return any(path[0] != "f:metadata" or path == _NAMESPACE_NAME for entry in theirs for path in fields_of(entry))
 
 
 def _has_only_our_fields(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -113,11 +135,11 @@ def sets_no_field(body: Mapping[str, Any]) -> bool:
     return metadata <= {"name", "namespace"} and content <= {"apiVersion", "kind", "metadata"}
 
 
-def lacks_marker(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+def lacks_marker(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether we have created an object, but it is ours only until another client writes any field of it."""
     if not _has_only_our_fields(reconcile, obj) or _predates_its_fields(obj):
         return False
-    return not is_reconciled_or_its_child(reconcile, obj) and not has_lasting_evidence(reconcile, obj)
+    return not is_reconciled_or_its_child(reconcile, obj) and not has_lasting_evidence(reconcile, resource, obj)
 
 
 def is_default_account(resource: Resource, obj: KubeObject) -> bool:

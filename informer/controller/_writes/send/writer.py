@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, TypeAlias, TypeVar
@@ -59,7 +59,7 @@ class Writer:
         count: Increments `informer_writes_total` for a resource, verb and outcome.
         awaited_informers: Returns the informers whose caches a reconcile waits for. Unlike `informers`, these include
             any that were made elsewhere, whose wrappers may alter objects and whose credentials may differ.
-        reconciled_resources: Returns the resources that the `Manager`'s controllers reconcile.
+        reconciled_informers: Returns the informer of each controller that is not a singleton, by the controller's name.
         unseen: The last write to each object by any reconcile, kept until the caches have seen it. It also has the
             other writes of this library, and the states that `Context.get` has returned ahead of a cache.
         blocking_rejected_at: When the server last rejected `blockOwnerDeletion`. `BlockOwnerDeletion` maintains this.
@@ -77,7 +77,7 @@ class Writer:
     awaited_informers: Callable[[], Sequence[SharedInformer[Any]]] = Factory(
         lambda self: self.informers, takes_self=True
     )
-    reconciled_resources: Callable[[], Sequence[Resource]] = tuple
+    reconciled_informers: Callable[[], Mapping[str, SharedInformer[Any]]] = dict
     unseen: dict[ObjectId, LastWrite] = Factory(dict)
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)
@@ -94,6 +94,11 @@ class Writer:
         if identity not in self._warned:
             self._warned.add(identity)
             _log.warning("manager %s: %s", self.name, text)
+
+    def reconciles(self, resource: Resource) -> bool:
+        """Return whether a controller of the `Manager` reconciles a resource, in any API version."""
+        reconciled = (informer.resource for informer in self.reconciled_informers().values())
+        return any((one.group, one.plural) == (resource.group, resource.plural) for one in reconciled)
 
     def turn(self, group: str, resource: Resource, key: str) -> asyncio.Lock:
         """Return the lock for one group of calls to an object. It disappears with the last call that uses it."""

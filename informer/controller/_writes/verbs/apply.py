@@ -132,6 +132,8 @@ class Apply(Verb):
         """Return whether the apply may remove the marker or another parent's reference, depending on who owns them."""
         if self._may_release_marker(obj):
             return True
+        if self.targets_reconciled_object and provenance.MARKER_ANNOTATION in obj.metadata.annotations:
+            return not self._spec.shared
         if self._spec.shared or self._spec.adopt:
             return False
         wanted = await self.wanted_owners(self.body)
@@ -301,19 +303,20 @@ class Apply(Verb):
                 self.resource,
                 base,
                 wanted,
+                adopt=spec.adopt,
                 is_permitted=self._is_permitted(base),
                 takes_fields=self._migration.has_fields_to_take(base),
             )
         if spec.shared or spec.adopt:
             return  # no other reconcile uses a shared apply's field manager
         await adoption.require_no_other_parent(self.reconcile, self.resource, base, wanted, spec.manager)
-        if wanted and not self.targets_reconciled_object:
+        if self.targets_reconciled_object:
+            await adoption.require_content_kept(self.reconcile, self.resource, base, self.body)
+        elif wanted:
             adoption.require_not_shared(self.reconcile, self.resource, base)
 
     def _is_permitted(self, base: KubeObject) -> bool:
         """Return whether the apply may write an object even if nothing in it shows that it is the operator's own."""
-        if self._spec.adopt:
-            return True
         if not self._spec.shared and not self._spec.is_name_only:
             return self._has_applied_fields(base)
         # Objects of stored format 2 have no marker, so an apply may join the contributions. See also `_may_force`.
@@ -338,12 +341,12 @@ class Apply(Verb):
         if self._has_met_field_conflict:
             if base.resource_version == self._common_change_version:
                 return True
-            return provenance.is_own(self.reconcile, base) or self._restores_fields(base)
+            return provenance.is_own(self.reconcile, self.resource, base) or self._restores_fields(base)
         # The base may be stale. If anyone else's fields may be at stake, the server must first report the conflict.
         if atomic_values.may_be_in(self.body):
             return False  # another parent may have just set a list
         is_only_contributor = provenance.contributors(self.reconcile, base) <= {self._spec.manager}
-        return is_only_contributor and provenance.has_lasting_evidence(self.reconcile, base)
+        return is_only_contributor and provenance.has_lasting_evidence(self.reconcile, self.resource, base)
 
     def _restores_fields(self, live: KubeObject) -> bool:
         """Return whether this repeats our last apply, and has lost no field that was another client's all along."""
@@ -388,7 +391,7 @@ class Apply(Verb):
             return True
         if provenance.is_reconciled_or_its_child(self.reconcile, live):
             return False
-        if provenance.has_lasting_evidence(self.reconcile, live):
+        if provenance.has_lasting_evidence(self.reconcile, self.resource, live):
             return False
         # In any other object, only a restore is safe, and only of fields that no other client has set too.
         last = self._if_same_apply(self._last_record(), live)
@@ -402,7 +405,7 @@ class Apply(Verb):
 
     def _at_risk_in_shared_object(self, live: KubeObject) -> dict[managed_fields.FieldPath, str]:
         """Protect everyone's values in someone else's object, and the other contributions in our own."""
-        if not provenance.is_own(self.reconcile, live):
+        if not provenance.is_own(self.reconcile, self.resource, live):
             return atomic_values.at_risk(live, self.body, self._is_another_managers)
         others = provenance.contributors(self.reconcile, live) - {self._spec.manager}
         found = atomic_values.at_risk(live, self.body, lambda entry: entry.get("manager") in others)
@@ -477,7 +480,7 @@ class Apply(Verb):
             return False
         if provenance.is_default_account(self.resource, obj):
             return False
-        return provenance.lacks_marker(self.reconcile, obj)
+        return provenance.lacks_marker(self.reconcile, self.resource, obj)
 
     def _has_joined_new_object(self, response: KubeObject) -> bool:
         """Return whether another reconcile has probably just created the object, and is about to mark it."""

@@ -12,6 +12,7 @@ from informer.controller._writes.ownership.owner_references import Reference, co
 from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, creator_name, owns_marker, sets_no_field
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
+from informer.controller._writes.send.results import object_id
 from informer.controller._writes.verb import Attempt, Base
 from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMode
 
@@ -30,7 +31,7 @@ def applied_body(
         del metadata["ownerReferences"]
     body = {**spec.body, "metadata": metadata}
     would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
-    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
+    if would_leave_no_trace or _needs_marker(reconcile, spec, base) or _marks_reconciled_kind(reconcile, spec, base):
         metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
     return body
 
@@ -49,6 +50,21 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
     # Under the usual field manager, the next apply of the same name-only body would remove the marker.
     manager = creator_name(reconcile) if spec.mode is OwnershipMode.NAME_ONLY and base is None else spec.manager
     return Request.apply(type_meta | body, manager, force=force)
+
+
+def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
+    """Return whether the marker must tell this apply from those that the object's own reconcile makes.
+
+    Both have the same field manager. The object's own reconcile never adds the marker, but does not remove it either.
+    """
+    if spec.mode is OwnershipMode.CONTROLLER or spec.manager != reconcile.writer.name:
+        return False
+    if not reconcile.writer.reconciles(spec.resource):
+        return False
+    own = reconcile.reconciled
+    if own and object_id(own.resource, reconcile.key) == object_id(spec.resource, spec.key):  # in any API version
+        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
+    return not spec.is_name_only
 
 
 def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:

@@ -86,7 +86,7 @@ class Delete(Verb):
         if self._is_chosen():
             return None
         known = attempt.before
-        if known and known.uid == self._uid and not await adoption.is_foreign(self.reconcile, known):
+        if known and known.uid == self._uid and not await adoption.is_foreign(self.reconcile, self.resource, known):
             return None
 
         live = await self._read()  # a cache may be stale, and may have stripped the evidence that the object is ours
@@ -94,7 +94,7 @@ class Delete(Verb):
             self._note_absence()
             return self._stub("")
         self._uid = live.uid
-        if not await adoption.is_foreign(self.reconcile, live):
+        if not await adoption.is_foreign(self.reconcile, self.resource, live):
             attempt.base = attempt.before = live
             return None
         if self._foreign is False or self._listed_uid:  # in the second case, the listed object has been replaced
