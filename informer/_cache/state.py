@@ -20,7 +20,7 @@ from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import ErrorLog
 from informer._core.objects import KubeObject, is_recreated, same_content
 from informer._core.quarantined import QuarantinedObject, same_for_handlers
-from informer._listerwatcher.protocol import Deleted, Item, Withheld
+from informer._listerwatcher.protocol import Deleted, Item, Withheld, same_digest
 
 _log = logging.getLogger("informer.store")
 
@@ -480,7 +480,7 @@ def unchanged(old: Item[T], new: Item[T], *, needs_version: bool = True) -> bool
     one, other = old.object, new.object
     if isinstance(one, KubeObject) and isinstance(other, KubeObject):
         return same_content(one.raw, other.raw)
-    if old._digest and old._digest == new._digest:
+    if same_digest(old, new):
         return True
     try:  # the digests may differ only because a gateway reformatted the JSON
         return old.labels == new.labels and bool(one == other)

@@ -105,7 +105,8 @@ async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
         server.patch(NODEPOOLS, "pool-30", {"spec": {"nodeDrainTimeout": "10m"}}, namespace="shop")
         happened = await screen.happens(lambda: len(pools.lister) == 60)
         milliseconds = (time.perf_counter() - began) * 1000
-        requests = f"{len(server._list_requests(NODEPOOLS)) - 1} LIST and {len(server._open_watches(NODEPOOLS))} WATCH"
+        verbs = [request.verb for request in server.requests if request.plural == NODEPOOLS.plural]
+        requests = f"{verbs.count('list') - 1} LIST and {verbs.count('watch')} WATCH"
         screen.fact(
             f"{milliseconds:.0f} ms later all 60 are in the cache, without a restart ({requests} in total)", happened
         )

@@ -17,7 +17,7 @@ from informer._codec.fields import Steps
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
 from informer.checks._by_name import CheckOption, for_a_string
-from informer.checks._field_checks import FieldCheck
+from informer.checks._field_checks import FieldCheck, parsed
 
 # The document only improves the fix commands, so a slow server must not hold up the report for long.
 _WAIT_SECONDS = 5.0
@@ -27,7 +27,9 @@ async def with_field_types(api: Transport, resource: Resource, options: Sequence
     """Return the checks of the options, in which each `required` check knows the type of its field if possible."""
     schemas = await _schemas(api, resource) if any(one.kind == "required" for one in options) else {}
     return [
-        _narrowed(one.check, _schema_at(schemas, resource, one.check._steps)) if one.kind == "required" else one.check
+        _narrowed(one.check, _schema_at(schemas, resource, parsed(one.check).steps))
+        if one.kind == "required"
+        else one.check
         for one in options
     ]
 

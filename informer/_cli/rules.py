@@ -24,6 +24,7 @@ from informer._core.fix_commands import pointer
 from informer._core.resource import Resource
 from informer.checks._by_name import CheckOption
 from informer.checks._crd_schema import INT_OR_STRING
+from informer.checks._field_checks import parsed
 
 _RULES = "x-kubernetes-validations"
 _LENGTH = 64  # The `maxLength` to add where one is needed. It exceeds any realistic duration, quantity or timestamp.
@@ -71,8 +72,8 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
             notes.append(f"no rule for {one.check.path}: {error}")
             continue
         # Attach a rule about a field's presence to its parent, because the rules of an absent field are not evaluated.
-        last = one.check._steps[-1:] if one.kind in {"required", "absent"} else ()
-        way, node, rest = cel.descend(schema, one.check._steps[: len(one.check._steps) - len(last)])
+        last = parsed(one.check).steps[-1:] if one.kind in {"required", "absent"} else ()
+        way, node, rest = cel.descend(schema, parsed(one.check).steps[: len(parsed(one.check).steps) - len(last)])
         try:
             _require_limits(schema, way)
             _require_length(one, way, node)
@@ -153,12 +154,12 @@ def _rules_in(node: object, path: tuple[object, ...] = ()) -> Iterator[tuple[obj
 
 
 def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
-    rule = cel.expression("object", schema, one.check._steps, one.kind, allow=one.check.allow)
+    rule = cel.expression("object", schema, parsed(one.check).steps, one.kind, allow=one.check.allow)
     # Unlike a CRD's rules, a policy has no validation ratcheting, so add a condition that allows an unchanged field.
     conditions, places = ["request.operation == 'UPDATE'"], []
-    steps = [*takewhile(lambda step: step is not None, one.check._steps)]
+    steps = [*takewhile(lambda step: step is not None, parsed(one.check).steps)]
     # For a required field outside of any list or map, allow every update of an object that already lacked the field.
-    missing = one.check.required and len(steps) == len(one.check._steps)
+    missing = one.check.required and len(steps) == len(parsed(one.check).steps)
     for place in ("oldObject",) if missing else ("object", "oldObject"):
         for step in steps:
             present, place = cel.untyped_member(place, str(step))  # noqa: PLW2901 - one step further down

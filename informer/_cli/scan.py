@@ -22,7 +22,7 @@ from informer._degraded.scan import ScanReport, scan
 from informer._listerwatcher.storage_errors import is_storage_error, with_first_cause
 from informer.checks._by_name import CheckOption
 from informer.checks._crd_schema import open_places, version_schema
-from informer.checks._field_checks import UnseenPaths
+from informer.checks._field_checks import UnseenPaths, parsed
 
 
 async def run(options: argparse.Namespace) -> int:
@@ -76,7 +76,7 @@ def _unchecked_maps(asked: Iterable[CheckOption]) -> list[CheckOption]:
     `required` ignores a field whose parent is absent. That suits an optional section of a spec, but whoever requires a
     label also means the objects that have no labels at all.
     """
-    required = [tuple(one.check._steps) for one in asked if one.kind == "required"]
+    required = [tuple(parsed(one.check).steps) for one in asked if one.kind == "required"]
     parents = dict.fromkeys(steps[:-1] for steps in required if steps[:-1] not in required)
     maps = [steps for steps in parents if steps[-2:] in {("metadata", "labels"), ("metadata", "annotations")}]
     return [CheckOption.of("required", path_text(steps), ()) for steps in maps]

@@ -24,7 +24,8 @@ from informer._core.problems import excerpt
 from informer._core.quarantined import QuarantinedObject
 from informer._core.tasks import TaskGroup
 from informer._degraded.lister_watcher import DegradedListerWatcher
-from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
+from informer._degraded.quarantine import Quarantine
+from informer._degraded.transitions import QuarantineChange, Transition
 from informer._health.status import Health
 from informer._informers.options import InformerOptions
 from informer._informers.shared_informer import SharedInformer, runtime_of

@@ -18,13 +18,13 @@ from typing import Any
 from attrs import evolve
 
 from informer._client.decoder import ItemDecoder
+from informer._client.hints import NotServedHint
 from informer._client.http import credentials, streaming
 from informer._client.http.api_client import find_api_client
 from informer._client.http.body import READ_AHEAD, Body, has_overflowed
 from informer._client.http.transport import CallsApi, Transport
 from informer._client.list_reader import ListReader
 from informer._client.selection import KindFilter, Selection
-from informer._client.shard import Shard, require_shard
 from informer._client.watch_reader import WatchReader
 from informer._core.arguments import require_number
 from informer._core.errors import ApiError
@@ -34,6 +34,7 @@ from informer._core.portable_timeout import portable
 from informer._core.resource import Resource, require_resource
 from informer._listerwatcher import activity, timeouts
 from informer._listerwatcher.protocol import Event, Items, ListOptions, OnItem, Page, WatchOptions
+from informer._listerwatcher.shard import Shard, require_shard
 from informer._listerwatcher.source_info import Origin, SourceInfo
 
 _log = logging.getLogger("informer.api")
@@ -348,3 +349,8 @@ def _clear_frames(error: BaseException) -> None:
     while seen is not None:
         traceback.clear_frames(seen.__traceback__)
         seen = seen.__context__
+
+
+def explain_not_found(source: ApiListerWatcher, api: Transport) -> None:
+    """Make a source add a hint from discovery to its 404 errors."""
+    source._explain_not_found = NotServedHint(api, source.resource).add_to

@@ -17,12 +17,13 @@ from typing import Any, Final
 import msgspec
 
 from informer._client.label_filter import LabelFilter
-from informer._client.shard import Shard
 from informer._codec.raw_json import DECODE_ERRORS
 from informer._core.objects import KubeObject
+from informer._core.quarantined import content_of
 from informer._core.resource import Resource
 from informer._core.selectors import compile_field_selector, field_terms, optional_selector
 from informer._listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnItem, Withheld
+from informer._listerwatcher.shard import Shard
 
 _log = logging.getLogger("informer.api")
 
@@ -133,7 +134,7 @@ class Selection:
 
     def _has_readable_labels(self, item: Item[KubeObject] | Withheld, labels: Mapping[str, str]) -> bool:
         """Return False if a label that the selector uses may be missing from `labels` only because it is malformed."""
-        raw = item.object.raw if isinstance(item, Item) else item.entry._kept_content.raw
+        raw = item.object.raw if isinstance(item, Item) else content_of(item.entry).raw
         try:
             written = _read_labels(raw or b"").metadata.labels or {}
         except DECODE_ERRORS:

@@ -352,3 +352,13 @@ class TooManyBadObjectsError(InformerError):
         super().__init__(f"{count} objects are bad, and max_bad allows {limit}: check `decode` and `checks` first")
         self.count = count
         self.limit = limit
+
+
+def note_unknown_fields(error: ApiError, fingerprints: Sequence[int]) -> None:
+    """Record the fields for which a strict request was rejected."""
+    error._unknown_fields = fingerprints
+
+
+def unknown_fields_of(error: ApiError) -> Sequence[int]:
+    """Return what `note_unknown_fields` has recorded."""
+    return error._unknown_fields

@@ -94,11 +94,6 @@ class QuarantinedObject:
         return f"is terminating, and its finalizers wait ({', '.join(names[:_FINALIZERS])}{more})"
 
     @property
-    def _kept_content(self) -> Content:
-        """The holder of the object's JSON. The quarantine may empty it to stay within `max_bytes`."""
-        return self._raw
-
-    @property
     def namespace(self) -> str:
         """The object's namespace, or an empty string if the object is cluster-scoped."""
         return self.key.rpartition("/")[0]
@@ -165,6 +160,11 @@ def summarize(problems: Sequence[Problem], describe: Callable[[Problem], str]) -
     if len(problems) > _SHOWN:
         shown.append(f"and {len(problems) - _SHOWN} more")
     return "; ".join(shown)
+
+
+def content_of(entry: QuarantinedObject) -> Content:
+    """Return the holder of an entry's JSON. The quarantine may empty it to stay within `max_bytes`."""
+    return entry._raw
 
 
 def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from informer._degraded.lister_watcher import DegradedListerWatcher
-from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
+from informer._degraded.quarantine import Quarantine
 from informer._degraded.scan import ScanReport, scan
+from informer._degraded.transitions import QuarantineChange, Transition
 from informer.checks._field_checks import Check, FieldCheck
 
 __all__ = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections import OrderedDict, deque
 
-from informer._core.quarantined import Content, QuarantinedObject
+from informer._core.quarantined import Content, QuarantinedObject, content_of
 
 
 class KeptBytes:
@@ -33,7 +33,7 @@ class KeptBytes:
     def keep(self, entry: QuarantinedObject) -> None:
         """Count an entry's JSON in place of its key's previous JSON, then drop JSON until the total fits."""
         self.release(entry.key)
-        content = entry._kept_content
+        content = content_of(entry)
         if content.raw is None:
             return
         self._total -= self._outdated.pop(weakref.ref(content), 0)  # a source may deliver the same entry again

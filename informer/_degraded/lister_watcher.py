@@ -26,7 +26,8 @@ from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.tasks import create_task
 from informer._degraded.identity import with_identity_of
-from informer._degraded.quarantine import Quarantine, Transition
+from informer._degraded.quarantine import Quarantine, ledger_of
+from informer._degraded.transitions import Transition
 from informer._degraded.validator import Validator
 from informer._listerwatcher import activity
 from informer._listerwatcher.paging import list_each
@@ -170,8 +171,9 @@ class DegradedListerWatcher(Generic[T_co]):
         self._known_bad = [check for check in checks if isinstance(check, KnownBadKeys)]
         self._source = source
         self._quarantine = Quarantine() if quarantine is None else quarantine
-        self._info = evolve(wrapped, quarantine=self._quarantine, yields_instances=model is not None)
-        self._bad = self._quarantine._claim(source.resource, self._validator.refusals)
+        self._ledger = ledger_of(self._quarantine)
+        self._info = evolve(wrapped, yields_instances=model is not None)
+        self._bad = self._ledger.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()
         self._warned = False  # whether the one-time search for typos in the checks' field paths is done
 
@@ -227,8 +229,8 @@ class DegradedListerWatcher(Generic[T_co]):
         if options.continue_token:
             so_far = self._unfinished.get(options.continue_token)
         else:
-            self._quarantine._log_pending()  # log the findings of an earlier list that was abandoned
-            so_far = _ListSoFar(self._quarantine._mark())
+            self._ledger.log_pending()  # log the findings of an earlier list that was abandoned
+            so_far = _ListSoFar(self._ledger.mark())
         items: Items[T_co] = []
         hand_on = items.append if on_item is None else on_item
 
@@ -242,7 +244,7 @@ class DegradedListerWatcher(Generic[T_co]):
             page = await list_each(self._source, options, validate)
         except BaseException:
             items.clear()  # a stored exception would keep this frame, and so the items, in memory
-            self._quarantine._log_pending()
+            self._ledger.log_pending()
             raise
         if page.continue_token:
             if so_far is not None:
@@ -290,21 +292,20 @@ class DegradedListerWatcher(Generic[T_co]):
     async def _complete(self, so_far: _ListSoFar | None) -> None:
         if so_far is not None:
             await self._clear_missing(so_far)
-            self._quarantine._note_good(any_good=so_far.good)
+            self._ledger.note_good(any_good=so_far.good)
             if so_far.good or so_far.withheld:
                 self._warn_of_unseen_paths()
             self._warn_of_impossible_keys()
-        self._quarantine._log_pending(reminders=True)
+        self._ledger.log_pending(reminders=True)
         if so_far is not None:
-            self._quarantine._refuse_if_overfull()
+            self._ledger.refuse_if_overfull()
 
     async def _clear_missing(self, so_far: _ListSoFar) -> None:
         """Clear the entries that a complete list lacks, in time slices, because there may be thousands."""
-        quarantine = self._quarantine
         time_slice = TimeSlice()
         time_slice.begin()
-        for key in quarantine._missing(so_far.withheld, so_far.mark):
-            quarantine._clear(key, Transition.DELETED)
+        for key in self._ledger.missing(so_far.withheld, so_far.mark):
+            self._ledger.clear(key, Transition.DELETED)
             if time_slice.expired():
                 await time_slice.yield_to_loop()
 
@@ -345,10 +346,10 @@ class DegradedListerWatcher(Generic[T_co]):
 
     @asynccontextmanager
     async def _watch(self, options: WatchOptions) -> AsyncGenerator[AsyncIterator[Event[T_co]]]:
-        so_far = _ListSoFar(self._quarantine._mark()) if options.send_initial_events else None
+        so_far = _ListSoFar(self._ledger.mark()) if options.send_initial_events else None
         async with self._source.watch(options) as events:
-            self._quarantine._log_pending()
-            reminders = create_task(self._quarantine._remind(), name=f"reminders of bad {self.resource}")
+            self._ledger.log_pending()
+            reminders = create_task(self._ledger.remind(), name=f"reminders of bad {self.resource}")
             watching = asyncio.current_task()
 
             def ended(task: asyncio.Task[None]) -> None:
@@ -365,12 +366,12 @@ class DegradedListerWatcher(Generic[T_co]):
                 reminders.cancel()
                 await asyncio.wait([reminders])
                 await stream.aclose()
-                self._quarantine._log_pending()
+                self._ledger.log_pending()
 
     def _reminders_ended(self, reminders: asyncio.Task[None]) -> None:
         error = None if reminders.cancelled() else reminders.exception()
         how = "were cancelled from outside" if error is None else "have failed"
-        failure = self._quarantine._reminders_failed(how)
+        failure = self._ledger.reminders_failed(how)
         _logger.error("%s; they begin again with the next watch", failure, exc_info=error)
 
     async def _validate_events(
@@ -382,9 +383,9 @@ class DegradedListerWatcher(Generic[T_co]):
                 if so_far is not None:  # a streaming list is logged at its end, with terminating objects first
                     so_far.add(checked)
                 elif isinstance(checked, Withheld):
-                    self._quarantine._log_pending()
+                    self._ledger.log_pending()
                 else:
-                    self._quarantine._note_good()
+                    self._ledger.note_good()
                 yield checked
             elif isinstance(event, Deleted):
                 yield self._deleted(event)
@@ -412,8 +413,8 @@ class DegradedListerWatcher(Generic[T_co]):
         if problems:
             return Withheld(key, item.uid, item.resource_version, self._record(item, problems))
         if key in self._bad:
-            self._quarantine._drop_if_replaced(key, item.uid)
-            self._quarantine._clear(key, Transition.RECOVERED)
+            self._ledger.drop_if_replaced(key, item.uid)
+            self._ledger.clear(key, Transition.RECOVERED)
         if self._validator.decode is None:
             return cast("Item[T_co]", item)
         digest = content_digest(raw)  # lets a relist recognize an unchanged value that has no `__eq__`
@@ -421,12 +422,12 @@ class DegradedListerWatcher(Generic[T_co]):
 
     def _record(self, item: Item[KubeObject], problems: Sequence[Problem]) -> QuarantinedObject:
         """Add an invalid object to the quarantine, or refresh its entry, and return the entry."""
-        known = self._quarantine._known_bad(item)
+        known = self._ledger.known_bad(item)
         if known is not None and known.problems == tuple(problems):
-            return self._quarantine._seen_again(known)
+            return self._ledger.seen_again(known)
         if not self._info.suggest_kubectl:
             problems = [_without_kubectl(problem) for problem in problems]
-        return self._quarantine._record(item, problems)
+        return self._ledger.record(item, problems)
 
     def _record_withheld(self, entry: QuarantinedObject) -> QuarantinedObject:
         """Quarantine an object that the source has withheld, and return the entry.
@@ -435,7 +436,7 @@ class DegradedListerWatcher(Generic[T_co]):
         """
         if problems := self._known_bad_problems(entry.key):
             entry = evolve(entry, problems=(*entry.problems, *problems))
-        return self._quarantine._add(entry)
+        return self._ledger.add(entry)
 
     def _known_bad_problems(self, key: str) -> Sequence[Problem]:
         """Return the problem of each `known_bad` check that has this key now."""
@@ -457,7 +458,7 @@ class DegradedListerWatcher(Generic[T_co]):
     def _deleted(self, event: Deleted[KubeObject]) -> Deleted[T_co]:
         entry = self._quarantine.get(event.key)
         if entry is not None and not is_recreated(entry.uid, event.uid):
-            self._quarantine._clear(event.key, Transition.DELETED)
+            self._ledger.clear(event.key, Transition.DELETED)
         last: object = event.last
         if event.last is not None and self._validator.decode is not None:
             try:

@@ -16,7 +16,7 @@ from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.seconds import as_seconds
 from informer._degraded.lister_watcher import DegradedListerWatcher
-from informer._degraded.quarantine import Quarantine
+from informer._degraded.quarantine import ledger_of
 from informer._listerwatcher import timeouts
 from informer._listerwatcher.paging import pages
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
@@ -38,13 +38,6 @@ class ScanReport:
     checked: int
     bad: tuple[QuarantinedObject, ...]
     unidentifiable: int
-
-
-class _Silent(Quarantine):
-    """A quarantine that logs nothing, because `scan` returns its findings in the report."""
-
-    def _log_pending(self, *, reminders: bool = False) -> None:
-        """Log nothing."""
 
 
 async def scan(
@@ -93,7 +86,8 @@ async def scan(
         decode = Reader(model, source.resource, metadata_only=SourceInfo.of(source).metadata_only)
 
     async def attempt(limit: int | None) -> ScanReport:
-        checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks, quarantine=_Silent())
+        checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks)
+        ledger_of(checking.quarantine).is_silent = True
         return await _report(checking, ListOptions(limit=limit, request_timeout=request_timeout))
 
     for _ in range(2):

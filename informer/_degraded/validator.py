@@ -15,8 +15,8 @@ from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors, secret_fields
 from informer._models.reader import Reader, UnfitError
-from informer.checks._crd_schema import SchemaCheck
-from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks
+from informer.checks._crd_schema import SchemaCheck, without_passwords
+from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
 from informer.checks._known_bad_keys import KnownBadKeys
 
 # The maximum number of problems that are kept for one object; the rest are only counted. A map can have 100,000 invalid
@@ -49,8 +49,10 @@ class Validator:
         if decode is not None:
             _refuse_coroutine_function(decode, "decode")
         fields = [check for check in self._checks if isinstance(check, FieldCheck)]
-        compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, check._steps))]
-        self._projection = Projection((check._steps, check._judge) for check in compiled) if compiled else None
+        compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, parsed(check).steps))]
+        self._projection = (
+            Projection((parsed(check).steps, parsed(check).judge) for check in compiled) if compiled else None
+        )
         self.misspelt = MisspeltPaths(fields)
         self.refusals: Counter[str] = Counter()
         self._others = tuple(check for check in self._checks if check not in compiled)
@@ -115,7 +117,7 @@ class Validator:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
         for check in self._checks:
             if isinstance(check, SchemaCheck):
-                problems = check._without_passwords(problems, obj)
+                problems = without_passwords(check, problems, obj)
         return problems
 
     def _without_secrets_of_model(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:

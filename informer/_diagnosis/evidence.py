@@ -41,6 +41,7 @@ from informer._diagnosis.suspects import (
 )
 from informer.checks._by_name import CheckOption
 from informer.checks._crd_schema import INT_OR_STRING, types_of
+from informer.checks._field_checks import parsed
 from informer.checks._value_types import RANGES
 
 _SURE = 2
@@ -95,7 +96,7 @@ class Evidence:
         option = self._option(place.steps, schema, peers) if verdict is not Verdict.GOOD else None
         if is_in_struct and self._mixes_fields(place.steps, examples[0], peers):
             option = None
-        finds_again = option is not None and all(option.check._judge(value) for value in values)
+        finds_again = option is not None and all(parsed(option.check).judge(value) for value in values)
         types = ("string",) if clues.of_text else types_of(schema)
         return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types, is_in_struct)
 
@@ -221,7 +222,7 @@ class Evidence:
             wrapped = json.dumps({"default": default}).encode()  # so that the path is never empty
             found = values_at(wrapped, ("default", *steps[depth:]))
             strings += [one.raw for one in found if type_of(one.raw) == "string"]
-        rejected = [raw for raw in strings if suspects.check and suspects.check._judge(raw)]
+        rejected = [raw for raw in strings if suspects.check and parsed(suspects.check).judge(raw)]
         return {json.loads(raw) for raw in rejected if not suspects.fits(raw)}
 
 
@@ -380,7 +381,7 @@ class _Case:
 
         It may not, because decoders differ: protobuf rejects the duration `5m`, but Go's `time` package accepts it.
         """
-        return all(CheckOption.of(self.clues.fault, "spec").check._judge(value) for value in self.values)
+        return all(parsed(CheckOption.of(self.clues.fault, "spec").check).judge(value) for value in self.values)
 
     def _is_lone_null(self) -> bool:
         """Return whether the value is a null where none belongs: in a list, a label or a field that all others set."""
@@ -432,4 +433,4 @@ def _option(kind: str, steps: Steps, words: Iterable[object] = ()) -> CheckOptio
     except KeyError, ValueError:
         return None
     printable = all(word.isascii() and word.isprintable() and "\\" not in word for word in allow)
-    return option if printable and option.check._steps == steps else None
+    return option if printable and parsed(option.check).steps == steps else None

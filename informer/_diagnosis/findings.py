@@ -9,7 +9,7 @@ from attrs import evolve, frozen
 from informer._codec.fields import Found, Steps
 from informer._core.problems import JsonType, Problem
 from informer.checks._by_name import UNKNOWN_FIELD, CheckOption
-from informer.checks._field_checks import FieldCheck
+from informer.checks._field_checks import FieldCheck, parsed
 
 
 class Verdict(Enum):
@@ -51,8 +51,8 @@ class Finding:
         value = found.raw.decode("utf-8", "backslashreplace")
         check = self.option.check if self.option else None
         if check is None and self.is_in_struct:
-            check = self.wanted if self.wanted and self.wanted._judge(found.raw) else None
-        reason = "missing" if not found.raw else (check and check._judge(found.raw)) or "the program refuses it"
+            check = self.wanted if self.wanted and parsed(self.wanted).judge(found.raw) else None
+        reason = "missing" if not found.raw else (check and parsed(check).judge(found.raw)) or "the program refuses it"
         problem = Problem(found.path, value, reason, expected_types=self.types)
         if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:
             # A `required` check accepts every type, so the types from the schema or the error are more precise.

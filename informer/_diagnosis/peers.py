@@ -12,6 +12,7 @@ from informer._codec.fields import Steps
 from informer._diagnosis import conventions
 from informer._diagnosis.suspects import Suspects, type_of, values_at
 from informer.checks import _formats as formats
+from informer.checks._field_checks import parsed
 
 WORD = re.compile(r"[A-Za-z]{2,30}")
 
@@ -73,7 +74,7 @@ class Peers:
         if check is None:
             right = text in clues.words if clues.of_text else type_of(raw) != clues.found
             return "right" if right else "other" if clues.words else ""
-        if check._judge(raw) is None:
+        if parsed(check).judge(raw) is None:
             return "right" if conventions.shows_the_type(clues.fault, steps, raw) else ""
         if WORD.fullmatch(text):
             self.words.add(text)

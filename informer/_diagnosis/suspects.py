@@ -25,6 +25,7 @@ from informer.checks import _openapi_formats as openapi_formats
 from informer.checks import _patterns as patterns
 from informer.checks._by_name import KINDS
 from informer.checks._crd_schema import schema_at, types_of
+from informer.checks._field_checks import parsed
 
 _TYPES = {b'"': "string", b"{": "object", b"[": "array", b"t": "boolean", b"f": "boolean", b"n": "null"}
 _OPENINGS = {"string": b'"', "number": b"-0123456789", "boolean": b"tf", "null": b"n"}
@@ -223,7 +224,7 @@ class Suspects:
                 return text == clues.value or (clues.found == "number" and _same_number(text, clues.value))
             if clues.value not in text:
                 return False
-        return self.check is None or self.check._judge(raw) is not None
+        return self.check is None or parsed(self.check).judge(raw) is not None
 
     def _place(self, path: Path, raw: bytes) -> SuspectField | None:
         aligned = self._align(tuple(0 if isinstance(part, int) else part for part in path))
@@ -244,7 +245,7 @@ class Suspects:
             return False
         if stance is Stance.ASKS or self.check is None or self.clues.fault not in _NO_SCALARS:
             return True
-        return all(self.fits(member) or self.check._judge(member) is None for _, member in members(raw)[:3])
+        return all(self.fits(member) or parsed(self.check).judge(member) is None for _, member in members(raw)[:3])
 
     def _aligned(self, path: Path) -> tuple[Steps, Trail] | None:
         """Return the path with wildcards and how well it matches the error's path, or None if it does not match."""

@@ -10,12 +10,10 @@ from typing import Any, Self, TypeVar, overload
 
 from attrs import evolve, fields_dict, frozen
 
-from informer._client.hints import NotServedHint
 from informer._client.http.api_client import find_api_client
 from informer._client.http.transport import CallsApi, Transport
-from informer._client.lister_watcher import ApiListerWatcher
+from informer._client.lister_watcher import ApiListerWatcher, explain_not_found
 from informer._client.optional import OptionalListerWatcher
-from informer._client.shard import Shard, require_shard
 from informer._core._aio import BackgroundTasks
 from informer._core.functions import require_takes
 from informer._core.objects import KubeObject
@@ -31,7 +29,8 @@ from informer._informers.options import InformerOptions, options_or_default
 from informer._informers.scope import PerNamespace
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import ListerWatcher
-from informer._listerwatcher.source_info import SourceInfo
+from informer._listerwatcher.shard import Shard, require_shard
+from informer._listerwatcher.source_info import inherit
 from informer._models.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
 
@@ -478,7 +477,7 @@ class InformerFactory:
             on_unauthorized=self._on_unauthorized,
         )
         if not decoding.optional:  # An optional source reads discovery itself.
-            client._explain_not_found = NotServedHint(self._setup.api, selection.resource).add_to
+            explain_not_found(client, self._setup.api)
         source: ListerWatcher[KubeObject] = (
             OptionalListerWatcher(client, self._setup.api) if decoding.optional else client
         )
@@ -493,7 +492,7 @@ class InformerFactory:
             degraded = DegradedListerWatcher(
                 source, decode=decoding.decode, checks=decoding.checks, quarantine=quarantine
             )
-        degraded._info = degraded._info.around(SourceInfo.of(client))
+        inherit(degraded, client)
         return degraded
 
     async def wait_for_sync(self, *, timeout: float | timedelta | None = None) -> None:  # noqa: ASYNC109 - part of the error's text

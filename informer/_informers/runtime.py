@@ -279,7 +279,7 @@ class InformerRuntime[T]:
 
         There are none if the source is not a `DegradedListerWatcher`.
         """
-        return [scope.info.quarantine for scope in self.all_scopes() if scope.info.quarantine is not None]
+        return [scope.quarantine for scope in self.all_scopes() if scope.quarantine is not None]
 
 
 async def _run[T](

@@ -16,6 +16,7 @@ from informer._core._aio import BackgroundTasks, call_back
 from informer._core.errors import AllObjectsBadError
 from informer._core.problems import excerpt
 from informer._core.resource import Resource
+from informer._degraded.quarantine import ledger_of, quarantine_of
 from informer._health import metrics
 from informer._health.status import NOT_SERVED, ConnectionStatus, Health, state_of
 from informer._informers.forks import LEFT_BEHIND, ForkDetector
@@ -49,6 +50,7 @@ class Scope(Generic[T]):
 
     Attributes:
         info: The source's optional members.
+        quarantine: The quarantine that the source fills, if it has one.
         connection: The record of contacts and failures. It is None until `begin` is called.
         reflector: The reflector that fills the cache. It is None until `begin` is called.
         tasks: The tasks that `start` has created.
@@ -68,6 +70,7 @@ class Scope(Generic[T]):
         self._duplicate_keys = duplicate_keys
         self.source = source
         self.info = SourceInfo.of(source)
+        self.quarantine = quarantine_of(source)
         self.options = options
         self.cache = cache
         self.name = display_name(source.resource, options)
@@ -80,12 +83,12 @@ class Scope(Generic[T]):
             self._limit_quarantine(options.max_bad)
 
     def _limit_quarantine(self, max_bad: int) -> None:
-        if self.info.quarantine is None:
+        if self.quarantine is None:
             raise ValueError(
                 f"max_bad limits a quarantine, but the source of {self.name} has none; make a DegradedListerWatcher"
                 " the outermost wrapper of the source, or omit max_bad"
             )
-        self.info.quarantine._limit_entries(max_bad)
+        ledger_of(self.quarantine).limit_entries(max_bad)
 
     def begin(self) -> None:
         """Create the reflector, health record and metrics, without starting any task. Callers may now wait for the
@@ -222,7 +225,7 @@ class Scope(Generic[T]):
 
     def _quarantine_failure(self) -> BaseException | None:
         """Return the quarantine's failure, unless it suspects a check that the objects of another namespace pass."""
-        failure = None if self.info.quarantine is None else self.info.quarantine._failure
+        failure = None if self.quarantine is None else ledger_of(self.quarantine).failure
         if isinstance(failure, AllObjectsBadError) and len(self._all_caches) > 1:
             return self._all_objects_bad()
         return failure
@@ -235,8 +238,7 @@ class Scope(Generic[T]):
         count = len(self.cache.state.quarantined) if group is None else group.quarantined
         if count < 2 or (group is not None and group.has_valid_objects):
             return None
-        quarantine = self.info.quarantine
-        culprit = "their source cannot read them" if quarantine is None else quarantine._culprit
+        culprit = "their source cannot read them" if self.quarantine is None else ledger_of(self.quarantine).culprit
         return AllObjectsBadError(f"all {count} objects of {self.source.resource} are withheld: {culprit}")
 
 

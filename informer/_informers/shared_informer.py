@@ -38,7 +38,7 @@ from informer._informers.scope import PerNamespace, Scope
 from informer._listerwatcher.protocol import ListerWatcher
 
 if TYPE_CHECKING:
-    from informer._client.shard import Shard
+    from informer._listerwatcher.shard import Shard
 
 
 class SharedInformer[T]:

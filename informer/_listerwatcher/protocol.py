@@ -230,3 +230,8 @@ class ListerWatcher(Protocol[T_co]):
 
 Items: TypeAlias = builtins.list[Item[T_co] | Withheld]
 OnItem: TypeAlias = Callable[[Item[T_co] | Withheld], None]
+
+
+def same_digest[T](one: Item[T], other: Item[T]) -> bool:
+    """Return whether the objects of two items are known to have been decoded from the same JSON."""
+    return bool(one._digest) and one._digest == other._digest

@@ -1,19 +1,16 @@
 """`SourceInfo`: what the library knows about a source besides its three required members.
 
-`SourceInfo.of` is the only code that looks for a source's optional attributes. The library's own sources keep the facts
-that have no public member in the attribute `_info`, which a user's wrapper passes on if it defines `__getattr__`.
+`SourceInfo.of` looks for a source's optional attributes, so that the code behind it does not probe.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from attrs import evolve, frozen
 
-if TYPE_CHECKING:
-    from informer._client.shard import Shard
-    from informer._degraded.quarantine import Quarantine
+from informer._listerwatcher.shard import Shard
 
 
 @frozen
@@ -49,7 +46,6 @@ class SourceInfo:
         metadata_only: Whether the objects have only their metadata.
         suggest_kubectl: Whether kubectl can fix the source's objects.
         origin: The server and the selection behind the source.
-        quarantine: The quarantine that the source fills.
         yields_instances: Whether the source delivers the instances of a model without their objects.
     """
 
@@ -58,7 +54,6 @@ class SourceInfo:
     metadata_only: bool = False
     suggest_kubectl: bool = True
     origin: Origin = Origin()
-    quarantine: Quarantine | None = None
     yields_instances: bool = False
 
     @classmethod
@@ -67,20 +62,29 @@ class SourceInfo:
         known = getattr(source, "_info", None)
         if not isinstance(known, SourceInfo):  # a user's source may have an attribute with that name
             known = cls()
-        quarantine = getattr(source, "quarantine", None)
-        is_quarantine = hasattr(type(quarantine), "_limit_entries")  # this layer may not import `Quarantine`
         return evolve(
             known,
             selects=getattr(source, "selects", None) or _cannot_tell,
             shard=getattr(source, "shard", known.shard),
             metadata_only=getattr(source, "metadata_only", known.metadata_only),
             suggest_kubectl=getattr(source, "suggest_kubectl", known.suggest_kubectl),
-            quarantine=quarantine if is_quarantine else known.quarantine,
         )
 
-    def around(self, inner: SourceInfo) -> SourceInfo:
-        """Complete a wrapper's info with the facts of the source that it wraps.
 
-        `selects` is not passed on, because the wrapper may filter.
-        """
-        return evolve(self, origin=inner.origin, shard=inner.shard or self.shard)
+class Described(Protocol):
+    """One of the library's own sources.
+
+    It keeps the facts that have no public member in `_info`, which a user's wrapper passes on if it defines
+    `__getattr__`.
+    """
+
+    _info: SourceInfo
+
+
+def inherit(wrapper: Described, inner: object) -> None:
+    """Complete a wrapper's info with the facts of a source inside it, which a user's wrapper between them may hide.
+
+    `selects` is not passed on, because that wrapper may filter.
+    """
+    facts = SourceInfo.of(inner)
+    wrapper._info = evolve(wrapper._info, origin=facts.origin, shard=facts.shard or wrapper._info.shard)

@@ -23,9 +23,8 @@ from attrs import frozen
 
 from informer._cache.failure_log import describe
 from informer._cache.reflector import BUGS
-from informer._client.hints import NotServedHint
 from informer._client.http.transport import Transport
-from informer._client.lister_watcher import ApiListerWatcher
+from informer._client.lister_watcher import ApiListerWatcher, explain_not_found
 from informer._core import logs
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import ApiError, SyncError
@@ -94,7 +93,7 @@ class Observer:
         self.subject = f"{resource} {self._key}"
         # RBAC matches this selector against `resourceNames`, so a Role for just this object is enough.
         client = ApiListerWatcher(api.as_argument(), resource, namespace=namespace, field_selector=name_selector(name))
-        client._explain_not_found = NotServedHint(api, resource).add_to
+        explain_not_found(client, api)
         self._server = SourceInfo.of(client).origin.server
         self._fallback = PollingFallback(client, self._key)
         self._source = DegradedListerWatcher(self._fallback, decode=_decoder(resource, model))

@@ -10,12 +10,12 @@ from typing import Any, Self, TypeVar, overload
 
 from attrs import evolve
 
-from informer._client.shard import Shard
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.seconds import as_optional_seconds
 from informer._informers.options import InformerOptions, options_or_default
+from informer._listerwatcher.shard import Shard
 from informer.blocking._callbacks import for_thread
 from informer.blocking._connection import Client
 from informer.blocking._lifetime import STOP_SECONDS, Lifetime

@@ -18,7 +18,6 @@ from attrs import evolve
 from informer._cache.delta_queue import ChangeIterator, take_in_thread, wait_for_change
 from informer._cache.handlers import Handler
 from informer._cache.lister import Index, Lister, freeze_when
-from informer._client.shard import Shard
 from informer._core.arguments import wrong_type
 from informer._core.changes import Change
 from informer._core.errors import InformerError
@@ -30,6 +29,7 @@ from informer._core.seconds import as_optional_seconds
 from informer._health.status import Health
 from informer._informers import shared_informer
 from informer._informers.shared_informer import runtime_of
+from informer._listerwatcher.shard import Shard
 from informer.blocking import _predicates as predicates
 from informer.blocking._callbacks import for_thread, require_plain
 from informer.blocking._lifetime import STOP_SECONDS, Lifetime

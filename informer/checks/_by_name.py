@@ -13,7 +13,7 @@ from informer._core.fix_values import A_VALUE
 from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Problem
 from informer.checks import _field_checks as field_checks
-from informer.checks._field_checks import FieldCheck
+from informer.checks._field_checks import FieldCheck, parsed
 from informer.checks._value_types import TypeName, of_type
 
 UNKNOWN_FIELD = "no value is right for a field that the program does not know; rename or remove it"
@@ -23,7 +23,7 @@ COMMA = "\\,"  # An escaped comma inside a value of --allow.
 def _required(path: str) -> FieldCheck:
     # The field's type is unknown, so the fix command must be able to store any type.
     check = FieldCheck(path, lambda _: None, A_VALUE, nullable=False, required=True, expected_types=get_args(JsonType))
-    return for_a_string(check) if _is_label_or_annotation(check._steps) else check
+    return for_a_string(check) if _is_label_or_annotation(parsed(check).steps) else check
 
 
 def for_a_string(check: FieldCheck) -> FieldCheck:

@@ -168,13 +168,14 @@ class SchemaCheck:
     def _version_of(self, value: Mapping[str, Any]) -> str:
         return str(value.get("apiVersion", "")).rpartition("/")[2] or self.versions[0]
 
-    def _without_passwords(self, problems: Sequence[Problem], obj: KubeObject) -> list[Problem]:
-        """Return what a model or another check has found in an object, without the values that have `format: password`."""
-        try:
-            value = obj.to_dict()
-            return without_secrets(problems, _passwords([self._schemas.get(self._version_of(value), {})], value, ()))
-        except ValueError, RecursionError:
-            return [as_secret(problem) if problem.value else problem for problem in problems]
+
+def without_passwords(check: SchemaCheck, problems: Sequence[Problem], obj: KubeObject) -> list[Problem]:
+    """Return what a model or another check has found in an object, without the values that have `format: password`."""
+    try:
+        value = obj.to_dict()
+        return without_secrets(problems, _passwords([check._schemas.get(check._version_of(value), {})], value, ()))
+    except ValueError, RecursionError:
+        return [as_secret(problem) if problem.value else problem for problem in problems]
 
 
 def _passwords(schemas: Iterable[Schema], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:

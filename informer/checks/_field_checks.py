@@ -61,6 +61,24 @@ def as_words(words: Iterable[str]) -> tuple[str, ...]:
 
 
 @frozen
+class ParsedCheck:
+    """The steps of a `FieldCheck`'s path, and its verdict on one value. The library gets it from `parsed`."""
+
+    steps: Steps
+    rule: Callable[[bytes], str | None]
+    nullable: bool
+    allow: tuple[str, ...]
+
+    def judge(self, raw: bytes) -> str | None:
+        """Return why the JSON of one value is invalid, or None. This applies `nullable`, `allow` and `rule`."""
+        if raw == b"null":
+            return None if self.nullable else "must not be null"
+        if self.allow and raw.startswith(b'"') and formats.string_of(raw)[0] in self.allow:
+            return None
+        return self.rule(raw)
+
+
+@frozen
 class FieldCheck:
     """A check that applies a rule to one field, or to every item or value that `[*]` selects.
 
@@ -97,10 +115,10 @@ class FieldCheck:
     allow: tuple[str, ...] = field(default=(), converter=as_words, kw_only=True)
     required: bool = field(default=False, kw_only=True)
     expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
-    _steps: Steps = field(init=False, repr=False, eq=False)
+    _parsed: ParsedCheck = field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
-        object.__setattr__(self, "_steps", parse_path(self.path))
+        object.__setattr__(self, "_parsed", ParsedCheck(parse_path(self.path), self.rule, self.nullable, self.allow))
 
     def allowing(self, words: Iterable[str]) -> FieldCheck:
         """Return a copy of the check that also accepts the strings in `words` and lists them in `expected`.
@@ -117,24 +135,16 @@ class FieldCheck:
             expected_is_plain=self.expected_is_plain and are_plain(words),
         )
 
-    def _judge(self, raw: bytes) -> str | None:
-        """Return why the JSON of one value is invalid, or None. This applies `nullable`, `allow` and `rule`."""
-        if raw == b"null":
-            return None if self.nullable else "must not be null"
-        if self.allow and raw.startswith(b'"') and formats.string_of(raw)[0] in self.allow:
-            return None
-        return self.rule(raw)
-
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
         """Yield the problems of the field in an object.
 
         Raises:
             ValueError: The object is not valid JSON.
         """
-        for found in fields.find(obj.raw, self._steps, absent=self.required):
+        for found in fields.find(obj.raw, self._parsed.steps, absent=self.required):
             if found.wanted:
                 yield self._in_the_way(found)
-            elif reason := self._judge(found.raw) if found.raw else "required and missing":
+            elif reason := self._parsed.judge(found.raw) if found.raw else "required and missing":
                 yield Problem(
                     found.path,
                     _text(found.raw),
@@ -151,13 +161,18 @@ class FieldCheck:
         Users copy field paths from Go's errors, which omit list indexes. If the parent is a list of objects, the
         check's path therefore probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
         """
-        depth, advice = len(parent.path), ""
+        steps, depth, advice = self._parsed.steps, len(parent.path), ""
         if _is_list_of_objects(parent.raw):
-            meant = path_text((*self._steps[:depth], *_with_lists(parent.raw, self._steps[depth:])))
+            meant = path_text((*steps[:depth], *_with_lists(parent.raw, steps[depth:])))
             advice = f"it is a list; if the check means its items, write its path as {meant}"
-        types: tuple[JsonType, ...] = ("object",) if self._steps[depth] is not None else ("object", "array")
+        types: tuple[JsonType, ...] = ("object",) if steps[depth] is not None else ("object", "array")
         reason = f"not {parent.wanted}"
         return Problem(parent.path, _text(parent.raw), reason, parent.wanted, expected_types=types, no_command=advice)
+
+
+def parsed(check: FieldCheck) -> ParsedCheck:
+    """Return the internal form of a check."""
+    return check._parsed
 
 
 def _is_list_of_objects(raw: bytes) -> bool:
@@ -181,7 +196,7 @@ class UnseenPaths:
     """Tracks the paths of checks that no object has had so far. A misspelled path would silently pass every object."""
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
-        self._left = {check.path: check._steps for check in checks}
+        self._left = {check.path: parsed(check).steps for check in checks}
 
     def look_into(self, raw: bytes) -> None:
         """Mark the paths that exist in this object as seen."""
@@ -288,7 +303,7 @@ def require_metadata_checks(checks: Iterable[Check]) -> None:
         ValueError: There is such a check. The message names the first.
     """
     for check in checks:
-        if isinstance(check, SchemaCheck) or (isinstance(check, FieldCheck) and check._steps[0] != "metadata"):
+        if isinstance(check, SchemaCheck) or (isinstance(check, FieldCheck) and parsed(check).steps[0] != "metadata"):
             what = f"the check of {check.path}" if isinstance(check, FieldCheck) else "a schema check"
             raise ValueError(
                 f"{what} cannot be used with metadata_only=True, because the objects then contain only metadata;"

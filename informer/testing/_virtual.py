@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from attrs import define, field, frozen
 
+from informer._core.timers import VirtualTime
+
 if TYPE_CHECKING:
     from _typeshed import FileDescriptorLike
 
@@ -39,7 +41,7 @@ class DeadlockError(RuntimeError):
     __module__ = "informer.testing"  # the name in tracebacks
 
 
-class VirtualTimeLoop(asyncio.SelectorEventLoop):
+class VirtualTimeLoop(asyncio.SelectorEventLoop, VirtualTime):
     """An asyncio event loop whose clock jumps to the next timer as soon as all tasks are waiting.
 
     The clock does not advance otherwise. While sockets are open, the loop waits briefly in real time before each
@@ -59,7 +61,6 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """
 
     _clock_resolution: float  # set by asyncio
-    _has_virtual_time = True  # read by leader election, which must not import this package
 
     def __init__(self, *, grace: float = 0.001, silence_limit: float = 3.0, job_limit: float = 60.0) -> None:
         self._now = START

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 from urllib.parse import parse_qs, urlsplit
 
-from informer._client.shard import hash_uid
+from informer._listerwatcher.shard import hash_uid
 from tests.bench.objects import (
     FIRST_VERSION,
     PODS,

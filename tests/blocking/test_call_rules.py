@@ -10,6 +10,7 @@ import pytest
 
 import informer
 from informer import InformerError
+from informer._informers.runtime import InformerRuntime
 from informer.resources import PODS
 from informer.testing import faults, match
 from tests.blocking.support import Calls, eventually, pod, program, wait_for_ctrl_c
@@ -51,10 +52,10 @@ def call(factory, pods):
 @pytest.fixture
 def hold(server, pods, monkeypatch):
     """Returns a function that keeps a method waiting, and calls `on_waiting` on the loop once the method has begun."""
-    remove = informer.SharedInformer._remove
+    remove = InformerRuntime.remove_scope
 
     async def remove_after_the_stop(self, *arguments):
-        await self._ended.wait()
+        await self.ended.wait()
         await remove(self, *arguments)
 
     def install(method, on_waiting):
@@ -67,7 +68,7 @@ def hold(server, pods, monkeypatch):
         monkeypatch.setattr(f"informer.{method}", begin)
         server.faults.add(match("list"), faults.Delay(10 * SECONDS), times=None)
         if method == "SharedInformer.remove_namespace":
-            monkeypatch.setattr(informer.SharedInformer, "_remove", remove_after_the_stop)
+            monkeypatch.setattr(InformerRuntime, "remove_scope", remove_after_the_stop)
 
     return install
 

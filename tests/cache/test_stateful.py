@@ -32,6 +32,7 @@ from informer import (
 )
 from informer._cache.handlers import Handler
 from informer._core.objects import same_content
+from informer._core.quarantined import content_of
 from informer.testing import End, FakeApiServer, VirtualTimeLoop
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
 
@@ -267,7 +268,7 @@ class Histories(RuleBasedStateMachine):
             and state.quarantined.keys() == bad
             and all(same_content(item.object.raw, good[key]) for key, item in state.items.items())
             and all(
-                same_content(held.withheld.entry._kept_content.raw or b"", self.objects[tuple(key.split("/"))].whole)
+                same_content(content_of(held.withheld.entry).raw or b"", self.objects[tuple(key.split("/"))].whole)
                 for key, held in state.quarantined.items()
             )
         )

@@ -43,7 +43,7 @@ def test_field_path_is_parsed_into_steps(text, steps):
     """When a field validator such as `checks.duration` is given the path `spec.groups[*].tenant`, it should split the
     path into `("spec", "groups", None, "tenant")`, where None is the wildcard.
     """
-    assert checks.duration(text)._steps == steps
+    assert checks.duration(text)._parsed.steps == steps
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_invalid_quantity_is_reported_with_its_path_and_value(spec, problems):
     path and value.
     """
     assert [one for check in SIZES for one in found(check, spec)] == problems
-    assert Projection((c._steps, c._judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
+    assert Projection((c._parsed.steps, c._parsed.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
 
 
 @pytest.mark.parametrize("text", [b"9007199254740993", b"2147483648", b"-0.0", b"1e400", b"1.000000009e+09"])
@@ -212,7 +212,7 @@ def test_combined_validator_never_accepts_an_invalid_object(all_checks, spec, st
     raw = json.dumps({"metadata": {"name": "a", "x": "1"}, "spec": spec, "status": status}).encode()
     one = KubeObject.parse(raw)
     bad = any(list(check(one)) for check in all_checks)
-    projection = Projection((check._steps, check._judge) for check in all_checks)
+    projection = Projection((check._parsed.steps, check._parsed.judge) for check in all_checks)
     assert not (bad and projection.passes(raw))
 
 
@@ -226,7 +226,7 @@ def test_combined_validator_accepts_valid_objects():
         checks.quantity("spec.l[*]"),
         checks.quantity("spec.g[*].q"),
     ]
-    projection = Projection((check._steps, check._judge) for check in some)
+    projection = Projection((check._parsed.steps, check._parsed.judge) for check in some)
     for spec in (
         {},
         {"a": "1m"},
@@ -291,7 +291,7 @@ async def test_path_can_contain_any_key(key):
     """
     path = f"spec.limits[{json.dumps(key, ensure_ascii=False)}]".replace("\\n", "\n")
     judges = [checks.duration(path), checks.duration("spec.limits.plain")]
-    assert judges[0]._steps[-1] == key
+    assert judges[0]._parsed.steps[-1] == key
     items = [widget("bad", spec={"limits": {key: "1"}}), widget("good", spec={"limits": {key: "1m", "plain": "1m"}})]
     source = DegradedListerWatcher(Scripted(items), checks=judges)
     await source.list(ListOptions())

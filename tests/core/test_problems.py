@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from informer._core.errors import ContentNotKeptError, InformerError, QuarantinedError
 from informer._core.objects import KubeObject, ObjectMeta
 from informer._core.problems import Problem, excerpt, path_text
-from informer._core.quarantined import QuarantinedObject
+from informer._core.quarantined import QuarantinedObject, content_of
 from informer._core.resource import Resource
 from informer.checks import FieldCheck
 
@@ -215,7 +215,7 @@ def test_copies_of_a_record_do_not_keep_discarded_json_in_memory():
     """
     bad = entry()
     later = evolve(bad, times_seen=2)
-    bad._kept_content.raw = None
+    content_of(bad).raw = None
     with pytest.raises(ContentNotKeptError):
         later.to_dict()
 
@@ -232,7 +232,7 @@ def test_repr_of_an_invalid_object_shows_no_field_values():
         repr(bad)
         == "QuarantinedObject(nodepools.v1beta1.hypershift.openshift.io 'clusters/pool-a', 1 problems, terminating)"
     )
-    assert "planted" not in repr(bad._kept_content)
+    assert "planted" not in repr(content_of(bad))
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from attrs import frozen
 
 from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quarantine, WatchOptions, checks, scan
 from informer._core.errors import AnswerTooLargeError
+from informer._core.quarantined import content_of
 from informer._degraded.quarantine_log import QuarantineLog
 from informer._degraded.validator import Validator
 from informer._listerwatcher import activity
@@ -36,7 +37,7 @@ async def test_quarantine_with_zero_max_bytes_keeps_entries_without_json():
     """
     quarantine = Quarantine(max_bytes=0)
     await listed(bad("a"), quarantine=quarantine)
-    assert quarantine["team-a/a"]._kept_content.raw is None
+    assert content_of(quarantine["team-a/a"]).raw is None
     assert repr(quarantine) == f"<Quarantine of {WIDGETS}: 1 objects>"
 
 
@@ -45,11 +46,11 @@ async def test_error_says_that_all_objects_of_a_resource_are_invalid():
     resource that says "all 2 objects".
     """
     quarantine = Quarantine()
-    quarantine._claim(WIDGETS)
+    quarantine._ledger.claim(WIDGETS)
     for name in "ab":
-        quarantine._record(bad(name), [Problem((), "", "invalid")])
-    quarantine._note_good(any_good=False)
-    assert "all 2 objects" in str(quarantine._failure)
+        quarantine._ledger.record(bad(name), [Problem((), "", "invalid")])
+    quarantine._ledger.note_good(any_good=False)
+    assert "all 2 objects" in str(quarantine._ledger.failure)
 
 
 async def test_quarantine_recognizes_only_the_same_version_of_an_object():
@@ -57,8 +58,8 @@ async def test_quarantine_recognizes_only_the_same_version_of_an_object():
     recorded failure if the object is unchanged, and None if it has a new resourceVersion.
     """
     quarantine = (await listed(bad("a"))).quarantine
-    assert quarantine._known_bad(bad("a")) is quarantine["team-a/a"]
-    assert quarantine._known_bad(bad("a", "2")) is None
+    assert quarantine._ledger.known_bad(bad("a")) is quarantine["team-a/a"]
+    assert quarantine._ledger.known_bad(bad("a", "2")) is None
 
 
 async def test_list_with_a_callback_streams_all_items_and_returns_an_empty_page():
@@ -216,18 +217,18 @@ async def test_misspelled_check_path_is_logged_although_all_objects_are_valid(ca
     ("error", "cause"), [(asyncio.CancelledError, "were cancelled from outside"), (RuntimeError, "have failed")]
 )
 async def test_stopped_reminder_task_is_reported_with_its_cause(error, cause):
-    """When the background task that periodically logs invalid objects dies, `Quarantine._failure` should say whether the
+    """When the background task that periodically logs invalid objects dies, the quarantine's failure should say whether the
     task was cancelled or raised an exception.
     """
 
-    class Interrupted(Quarantine):
-        async def _remind(self):
-            raise error
+    async def remind():
+        raise error
 
-    wrapper = DegradedListerWatcher(Scripted(), checks=CHECKS, quarantine=Interrupted())
+    wrapper = DegradedListerWatcher(Scripted(), checks=CHECKS)
+    wrapper.quarantine._ledger.remind = remind
     async with wrapper.watch(WatchOptions(resource_version="1")):
         await asyncio.sleep(1)
-    assert str(wrapper.quarantine._failure).endswith(cause)
+    assert str(wrapper.quarantine._ledger.failure).endswith(cause)
 
 
 async def test_discarded_list_does_not_change_which_check_is_blamed():
@@ -238,6 +239,6 @@ async def test_discarded_list_does_not_change_which_check_is_blamed():
     with activity.version_only():
         await wrapper.list(ListOptions())
     for name in "ab":
-        wrapper.quarantine._record(widget(name), [Problem((), "", "malformed")])
-    wrapper.quarantine._note_good(any_good=False)
-    assert str(wrapper.quarantine._failure).endswith("nothing can read their bytes")
+        wrapper.quarantine._ledger.record(widget(name), [Problem((), "", "malformed")])
+    wrapper.quarantine._ledger.note_good(any_good=False)
+    assert str(wrapper.quarantine._ledger.failure).endswith("nothing can read their bytes")

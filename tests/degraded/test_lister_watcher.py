@@ -16,7 +16,8 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Problem
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
-from informer._degraded.quarantine import Quarantine, Transition
+from informer._degraded.quarantine import Quarantine
+from informer._degraded.transitions import Transition
 from informer._listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import FakeListerWatcher
 from tests import patches
@@ -639,11 +640,11 @@ async def test_too_many_invalid_objects_fail_a_list_but_not_a_watch():
         await source.list(ListOptions(continue_token="t1"))
     assert (caught.value.count, caught.value.limit) == (2, 1)
     await source.list(FIRST)
-    assert not isinstance(quarantine._failure, TooManyBadObjectsError)
+    assert not isinstance(quarantine._ledger.failure, TooManyBadObjectsError)
     await receive(source)
-    assert isinstance(quarantine._failure, TooManyBadObjectsError)
+    assert isinstance(quarantine._ledger.failure, TooManyBadObjectsError)
     await source.list(FIRST)
-    assert not isinstance(quarantine._failure, TooManyBadObjectsError)
+    assert not isinstance(quarantine._ledger.failure, TooManyBadObjectsError)
 
 
 async def test_too_many_invalid_objects_fail_a_streaming_list():

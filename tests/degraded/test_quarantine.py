@@ -12,9 +12,11 @@ from informer import checks
 from informer._core.errors import ContentNotKeptError
 from informer._core.objects import KubeObject
 from informer._core.problems import Problem
+from informer._core.quarantined import content_of
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
-from informer._degraded.quarantine import Quarantine, Transition
+from informer._degraded.quarantine import Quarantine
+from informer._degraded.transitions import Transition
 from informer._listerwatcher.protocol import Deleted, Item, ListOptions, WatchOptions
 from informer.testing._virtual import run
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
@@ -25,7 +27,7 @@ DYING = {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["f"]}
 
 def claimed(**options: object) -> Quarantine:
     quarantine = Quarantine(**options)
-    quarantine._claim(WIDGETS)
+    quarantine._ledger.claim(WIDGETS)
     return quarantine
 
 
@@ -74,7 +76,7 @@ async def test_quarantine_is_a_read_only_mapping():
     quarantine = claimed()
     assert not quarantine
     assert quarantine is not None
-    entry = quarantine._record(bad("a"), [PROBLEM])
+    entry = quarantine._ledger.record(bad("a"), [PROBLEM])
     assert dict(quarantine) == {"team-a/a": entry}
     assert "team-a/a" in quarantine
     assert quarantine.get("team-a/b") is None
@@ -88,15 +90,15 @@ async def test_entries_can_be_cleared_during_iteration():
     """
     quarantine = claimed()
     for name in "abc":
-        quarantine._record(bad(name), [PROBLEM])
+        quarantine._ledger.record(bad(name), [PROBLEM])
     for key, entry in quarantine.items():
         assert entry in quarantine.values()
-        quarantine._clear(key, Transition.DELETED)
+        quarantine._ledger.clear(key, Transition.DELETED)
     assert len(quarantine) == 0
     for name in "abc":
-        quarantine._record(bad(name), [PROBLEM])
+        quarantine._ledger.record(bad(name), [PROBLEM])
     for entry in quarantine.values():
-        quarantine._clear(entry.key, Transition.DELETED)
+        quarantine._ledger.clear(entry.key, Transition.DELETED)
     assert not dict(quarantine)
 
 
@@ -106,11 +108,11 @@ async def test_seeing_an_invalid_object_again_advances_last_seen_not_first_seen(
     """
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
-    entry = quarantine._record(bad("a"), [PROBLEM])
-    later = quarantine._seen_again(entry)
+    entry = quarantine._ledger.record(bad("a"), [PROBLEM])
+    later = quarantine._ledger.seen_again(entry)
     assert (later.first_seen, later.times_seen) == (entry.first_seen, 2)
     assert later.last_seen > entry.last_seen
-    assert Quarantine()._now().tzinfo is UTC
+    assert Quarantine()._ledger._now().tzinfo is UTC
 
 
 async def test_failing_subscriber_does_not_affect_the_others(caplog):
@@ -124,12 +126,12 @@ async def test_failing_subscriber_does_not_affect_the_others(caplog):
         raise ValueError("mine")
 
     with quarantine.subscribe(broken), quarantine.subscribe(lambda change: heard.append(change.transition)):
-        quarantine._record(bad("a"), [PROBLEM])
-        quarantine._record(bad("a", "2"), [PROBLEM])
-        quarantine._record(bad("a", "3"), [])
-        quarantine._clear("team-a/a", Transition.RECOVERED)
-        quarantine._clear("team-a/a", Transition.RECOVERED)
-    quarantine._record(bad("b"), [PROBLEM])
+        quarantine._ledger.record(bad("a"), [PROBLEM])
+        quarantine._ledger.record(bad("a", "2"), [PROBLEM])
+        quarantine._ledger.record(bad("a", "3"), [])
+        quarantine._ledger.clear("team-a/a", Transition.RECOVERED)
+        quarantine._ledger.clear("team-a/a", Transition.RECOVERED)
+    quarantine._ledger.record(bad("b"), [PROBLEM])
     assert heard == ["added", "changed", "recovered"]
     assert len([line for line in lines(caplog) if "a subscriber of the quarantine failed on added" in line]) == 1
 
@@ -142,8 +144,8 @@ async def test_subscriber_can_unsubscribe_in_its_callback():
     heard: list[object] = []
     context = quarantine.subscribe(lambda change: (heard.append(change), context.__exit__(None, None, None)))
     context.__enter__()
-    quarantine._record(bad("a"), [PROBLEM])
-    quarantine._record(bad("b"), [PROBLEM])
+    quarantine._ledger.record(bad("a"), [PROBLEM])
+    quarantine._ledger.record(bad("b"), [PROBLEM])
     assert len(heard) == 1
 
 
@@ -170,7 +172,7 @@ async def test_max_bytes_drops_the_oldest_json_first():
 
     states = []
     for name, metadata in (("a", DYING), ("b", {}), ("c", {}), ("d", {}), ("e", DYING), ("f", DYING), ("g", DYING)):
-        quarantine._record(sized(name, metadata), [PROBLEM])
+        quarantine._ledger.record(sized(name, metadata), [PROBLEM])
         states.append("".join(key[-1] for key, entry in quarantine.items() if _kept(entry)))
     assert states == ["a", "ab", "abc", "acd", "ade", "aef", "efg"]
     with pytest.raises(ContentNotKeptError, match="max_bytes"):
@@ -178,7 +180,7 @@ async def test_max_bytes_drops_the_oldest_json_first():
 
 
 def _kept(entry: object) -> bool:
-    return entry._kept_content.raw is not None
+    return content_of(entry).raw is not None
 
 
 async def test_object_larger_than_max_bytes_keeps_no_json():
@@ -186,9 +188,9 @@ async def test_object_larger_than_max_bytes_keeps_no_json():
     should record that the object is invalid without keeping its JSON.
     """
     quarantine = claimed(max_bytes=10)
-    entry = quarantine._record(bad("a"), [PROBLEM])
+    entry = quarantine._ledger.record(bad("a"), [PROBLEM])
     assert not _kept(entry)
-    assert quarantine._known_bad(bad("a")) is None, "what cannot be compared is looked at again"
+    assert quarantine._ledger.known_bad(bad("a")) is None, "what cannot be compared is looked at again"
 
 
 async def test_cleared_entry_frees_its_share_of_max_bytes():
@@ -198,9 +200,9 @@ async def test_cleared_entry_frees_its_share_of_max_bytes():
     size = len(bad("a").object.raw)
     quarantine = claimed(max_bytes=size)
     for _ in range(3):
-        entry = quarantine._record(bad("a"), [PROBLEM])
+        entry = quarantine._ledger.record(bad("a"), [PROBLEM])
         assert _kept(entry)
-        quarantine._clear("team-a/a", Transition.DELETED)
+        quarantine._ledger.clear("team-a/a", Transition.DELETED)
         assert entry.to_dict(), "whoever still holds the entry can read it"
 
 
@@ -468,7 +470,7 @@ async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at
     watch = asyncio.create_task(open_watch(quarantine, 500, changes))
     await asyncio.sleep(1)
     assert events(caplog) == at_once
-    assert all(entry._kept_content.raw is None for entry, _ in quarantine._log._ended.values()), (
+    assert all(content_of(entry).raw is None for entry, _ in quarantine._ledger._log._ended.values()), (
         "no bytes past the budget"
     )
     await asyncio.sleep(400)

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from informer import InformerOptions, Quarantined, SharedInformer
+from informer._core.quarantined import content_of
 from informer.testing import FakeListerWatcher
 from tests.bench.growth_cases import INVALID, checked
 from tests.support import WIDGETS
@@ -55,5 +56,5 @@ async def test_outdated_entries_count_towards_max_bytes() -> None:
             source.update("a", {"timeout": f"{number + 2}", "data": "x" * 1000})
             await asyncio.sleep(1)
             held += informer.lister.withheld()
-    assert 3000 < sum(len(entry._kept_content.raw or b"") for entry in held) <= 5000
+    assert 3000 < sum(len(content_of(entry).raw or b"") for entry in held) <= 5000
     assert [entry.to_dict()["spec"]["timeout"] for entry in held[-2:]] == ["20", "21"]

@@ -179,6 +179,6 @@ async def test_value_is_stored_with_a_type_that_the_server_accepts(
     ]:
         await core.shell(f"VALUE={typed}; {(await commands_for(core, capsys, resource, namespace, path))['a']}")
         stored = await core.get(resource, "a", namespace=namespace)
-        for step in CheckOption.of("required", path).check._steps:
+        for step in CheckOption.of("required", path).check._parsed.steps:
             stored = stored[step or 0]
         assert stored == expected, path

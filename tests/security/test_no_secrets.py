@@ -26,6 +26,7 @@ from informer import (
     checks,
     scan,
 )
+from informer._core.quarantined import content_of
 from informer.testing import End, FakeApiServer, faults, match
 from informer.testing.faults import Fault, Script
 
@@ -140,7 +141,7 @@ async def follow(
                         await asyncio.sleep(300)
                         outlet.take(informer, informer.health, raw, source, source.quarantine, informer.lister)
                         for entry in source.quarantine.values():
-                            outlet.take(entry, entry.problems, entry.summary, entry.metadata, entry._kept_content)
+                            outlet.take(entry, entry.problems, entry.summary, entry.metadata, content_of(entry))
                             outlet.take(entry.fix_commands(), QuarantinedError(entry))
                             with pytest.raises(Exception) as refused:
                                 entry.to_dict()

@@ -29,6 +29,7 @@ from informer import (
     checks,
 )
 from informer._client.http import single_request
+from informer._core.quarantined import content_of
 from informer.testing import End, FakeApiServer, faults, match
 from tests.sending import request
 from tests.support import PODS
@@ -207,7 +208,7 @@ async def test_the_quarantine_is_bounded():
             await informer.relist()
             assert len(quarantine) == len(informer.lister.withheld()) == 50
             held = [*quarantine.values(), *informer.lister.withheld()]
-            kept = {id(entry._kept_content): len(entry._kept_content.raw or b"") for entry in held}
+            kept = {id(content_of(entry)): len(content_of(entry).raw or b"") for entry in held}
             assert 100_000 < sum(kept.values()) <= 200_000
 
 

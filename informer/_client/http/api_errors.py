@@ -21,7 +21,7 @@ from informer._client.http.server_messages import (
 from informer._client.http.strict_errors import unknown_fields_in
 from informer._client.http.transport import MalformedResponseError
 from informer._codec import raw_json
-from informer._core.errors import ApiError, describe_response
+from informer._core.errors import ApiError, describe_response, note_unknown_fields
 from informer._core.quoting import unquoted
 from informer._listerwatcher import timeouts
 
@@ -99,7 +99,7 @@ def status_error(
         error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
         return describe_response(error, is_status=False)
     error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
-    error._unknown_fields = unknown_fields_in(status.message)
+    note_unknown_fields(error, unknown_fields_in(status.message))
     return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from informer._core.errors import ApiError
+from informer._core.errors import ApiError, unknown_fields_of
 from informer._core.problems import Path
 from informer._core.resource import Resource, built_in_kind
 
@@ -25,7 +25,7 @@ def unknown_fields_in(message: str) -> tuple[int, ...]:
 
 def rejects_only_other_fields(error: ApiError, resource: Resource, paths: Iterable[Path]) -> bool:
     """Return whether an error is about unknown fields, and shows that none of them is at one of these paths."""
-    unknown = error._unknown_fields
+    unknown = unknown_fields_of(error)
     if not unknown:
         return False
     if len(unknown) >= _MAX_NAMED_IN_BUILT_IN_KIND and built_in_kind(resource):

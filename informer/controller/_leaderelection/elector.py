@@ -39,6 +39,7 @@ from informer._core.portable_timeout import portable
 from informer._core.resource import require_namespace
 from informer._core.seconds import as_seconds
 from informer._core.tasks import TaskGroup, create_task
+from informer._core.timers import VirtualTime
 from informer.controller._leaderelection.blocking import BlockedLoop
 from informer.controller._leaderelection.clock import LeaseClock
 from informer.controller._leaderelection.lease import Lease
@@ -368,7 +369,7 @@ class _Leadership:
         self._watchdog = Watchdog(self._end_process)
         # The watchdog counts real time, in which the Lease of a test on virtual time does not expire. It would
         # terminate the whole test run at a breakpoint, or on a slow machine.
-        has_virtual_time = getattr(asyncio.get_running_loop(), "_has_virtual_time", False)
+        has_virtual_time = isinstance(asyncio.get_running_loop(), VirtualTime)
         self._spares_process = has_virtual_time and on_fatal is _exit_process
         self._blocked = BlockedLoop(renew_deadline / 10)
         self._at_deadline = Watchdog(self._find_culprit)

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from informer import ApiListerWatcher, Bookmark, Deleted, Item, ListOptions, Shard, SharedInformer, WatchOptions
 from informer._client.http.batching import BUSY_DELAY
-from informer._client.shard import hash_uid
 from informer._codec.metadata import read_uid_fast
+from informer._listerwatcher.shard import hash_uid
 from informer.testing import FakeApiServer
 from informer.testing.faults import End
 from tests.codec.test_raw_json import HOSTILE
