@@ -1,17 +1,19 @@
-"""Call the function with which a program sends its own evictions, on behalf of `EvictionThrottle.attempt`."""
+"""Call the function with which a program sends its own evictions, on behalf of `attempt` and `attempt_async`.
+
+Anything other than refusals raises `TypeError`, because it might hide a rejection.
+"""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import AsyncIterable, Callable, Generator, Hashable, Iterable, Iterator
-from typing import Final, Protocol, TypeVar
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Generator, Hashable, Iterable, Iterator
+from typing import Final, Protocol
 
 from eviction._decide.pods import PodRef
 from eviction._decide.refusal import BUDGET_KINDS, Refusal
 
-_K = TypeVar("_K")
-
-_NOT_ASYNC: Final = "evict must be a blocking function; with an asynchronous client, use evict_node() or acquire()"
+_MUST_BLOCK: Final = "evict must be a blocking function; with an asynchronous client, use attempt_async()"
+_MUST_BE_ASYNC: Final = "evict must be defined with `async def`; with a blocking client, use attempt()"
 
 
 class Budgets(Protocol):
@@ -26,30 +28,65 @@ class Budgets(Protocol):
 
 def require_blocking(evict: object) -> None:
     """Raise `TypeError` unless `evict` is a function that `attempt` can call without an event loop."""
+    _require_function(evict)
+    if inspect.iscoroutinefunction(evict) or inspect.isasyncgenfunction(evict):
+        raise TypeError(_MUST_BLOCK)
+
+
+def require_asynchronous(evict: object) -> None:
+    """Raise `TypeError` if `evict` is known to block. A plain function may be a wrapper, such as a lambda."""
+    _require_function(evict)
+    if inspect.isgeneratorfunction(evict):
+        raise TypeError(_MUST_BE_ASYNC)
+
+
+def _require_function(evict: object) -> None:
     if not callable(evict):
         raise TypeError(f"evict must be a function, not {type(evict).__name__}; pass evict, not evict(node)")
-    if inspect.iscoroutinefunction(evict) or inspect.isasyncgenfunction(evict):
-        raise TypeError(_NOT_ASYNC)
 
 
-def refusals_of(evict: Callable[[_K], Iterable[Refusal]], key: _K) -> Iterator[Refusal]:
-    """Call `evict(key)` and yield its refusals. Raise `TypeError` for anything else, which might hide a rejection."""
-    result: object = evict(key)
+def call_blocking[K](evict: Callable[[K], object], key: K, record: Callable[[Refusal], None]) -> None:
+    """Call `evict(key)`, and record each refusal as soon as it is known."""
+    result = evict(key)
     if inspect.iscoroutine(result):  # from a wrapper such as a lambda
         result.close()
     if inspect.isawaitable(result) or isinstance(result, AsyncIterable):
-        raise TypeError(_NOT_ASYNC)
+        raise TypeError(_MUST_BLOCK)
+    _record_each(result, record)
+
+
+async def call_asynchronous[K](evict: Callable[[K], object], key: K, record: Callable[[Refusal], None]) -> None:
+    """Await or iterate over `evict(key)`, and record each refusal as soon as it is known."""
+    result = evict(key)
+    if inspect.isawaitable(result):
+        _record_each(await result, record)
+        return
+    if not isinstance(result, AsyncIterable):
+        raise TypeError(_MUST_BE_ASYNC)
+    try:
+        async for item in result:
+            record(_as_refusal(item))
+    finally:
+        if isinstance(result, AsyncGenerator):
+            await result.aclose()
+
+
+def _record_each(result: object, record: Callable[[Refusal], None]) -> None:
     if not isinstance(result, Iterable):
         raise TypeError(
             f"evict must yield its refusals or return them as a list, which may be empty, not {type(result).__name__}"
         )
-    for refusal in _without_return_value(result):
-        if not isinstance(refusal, Refusal):
-            raise TypeError(
-                f"evict must yield Refusal objects, not {type(refusal).__name__};"
-                " for an exception, yield classify_refusal(error, pod)"
-            )
-        yield refusal
+    for item in _without_return_value(result):
+        record(_as_refusal(item))
+
+
+def _as_refusal(item: object) -> Refusal:
+    if not isinstance(item, Refusal):
+        raise TypeError(
+            f"evict must yield Refusal objects, not {type(item).__name__};"
+            " for an exception, yield classify_refusal(error, pod)"
+        )
+    return item
 
 
 def _without_return_value(items: Iterable[object]) -> Iterator[object]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final, Protocol, Self, TypeAlias
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from eviction._decide.arguments import require_flags, require_pods
 from eviction._decide.fields import as_string, attribute, identity, lacks, may_hide, none_if_missing, read, unwrap
@@ -146,6 +146,18 @@ class PodRef:
 def origin_of(pod: PodRef) -> Origin | None:
     """Return the pod's origin, or None if the pod is unmanaged or the reference was built by hand."""
     return pod._origin
+
+
+def with_own_grace_period(pod: PodRef, seconds: int | None) -> PodRef:
+    """Return a reference that knows the pod's `spec.terminationGracePeriodSeconds`."""
+    return evolve(pod, _has_zero_grace=True) if seconds == 0 else pod
+
+
+def grace_period_to_send(pod: PodRef, requested: int | None) -> int | None:
+    """Return the grace period for the request that removes the pod, or None for the pod's own."""
+    if requested is None and pod._has_zero_grace:
+        return 1  # With 0, the API server would remove the pod without waiting for the kubelet to stop it.
+    return requested
 
 
 def pods_to_evict(

@@ -5,7 +5,7 @@
 2. With a permit, the caller sends the evictions, and reports the result with `Permit.succeeded` or `Permit.refused`.
 3. After a rejection, `BackoffPolicy` chooses a delay, and `acquire` denies the key until that delay is over.
 
-`EvictionThrottle.attempt` performs steps 1 and 2 for a function that sends the evictions.
+`EvictionThrottle.attempt` and `attempt_async` perform steps 1 and 2 for a function that sends the evictions.
 
 >>> from eviction import EvictionThrottle, Refusal, RefusalKind
 >>> now = 0.0
@@ -31,8 +31,9 @@ import logging
 import random
 import threading
 import time
+import weakref
 from collections import deque
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
+from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
 from datetime import timedelta
 from numbers import Real
 from types import TracebackType
@@ -52,10 +53,21 @@ from eviction._decide.backoff import (
 )
 from eviction._decide.departures import Departures
 from eviction._decide.history import NodeHistories
-from eviction._decide.own_evictions import Budgets, pods_blocked_by_budgets, refusals_of, require_blocking
+from eviction._decide.own_evictions import (
+    Budgets,
+    call_asynchronous,
+    call_blocking,
+    pods_blocked_by_budgets,
+    require_asynchronous,
+    require_blocking,
+)
 from eviction._decide.refusal import Refusal, RefusalKind
 from eviction._decide.requeue import Requeue
 from eviction._decide.seconds import at_least
+from eviction._families import Families, warn_of_multiprocess_mode
+
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
 
 _log = logging.getLogger("eviction.drain")
 
@@ -285,6 +297,9 @@ class EvictionThrottle:
         jitter: The largest random addition to a delay, as a fraction of that delay.
         clock: A function that returns monotonic time in seconds. In tests on virtual time, pass `clock=loop.time`.
         rng: A function that returns a random number from 0 to 1, for the jitter.
+        registry: The Prometheus registry on which to export the eviction metrics. Any number of throttles can share
+            one. `attempt` and `attempt_async` see only the evictions that fail, so they count only those. `evict_node`
+            and `drain` count all of their requests here, unless you pass them `metrics`.
 
     Raises:
         ValueError: A number is negative, NaN, infinite, a bool or out of range.
@@ -299,6 +314,7 @@ class EvictionThrottle:
         jitter: float = 0.0,
         clock: Callable[[], float] = time.monotonic,
         rng: Callable[[], float] = random.random,
+        registry: CollectorRegistry | None = None,
     ) -> None:
         require_clock(clock)
         self._policy = BackoffPolicy(
@@ -318,11 +334,14 @@ class EvictionThrottle:
         # that have left `_entries` and have not yet reached the front.
         self._queue: deque[_Entry] = deque()
         self._pause = OverloadPause()
-        self._histories = NodeHistories()
-        self._departures = Departures()
         self._marks = 0
         self._last = clock()
         self._skew = 0.0
+        self._records = ThrottleRecords(weakref.ref(self))
+        if registry is not None:  # This comes last, because a scrape can read the throttle at once.
+            self._records.families = Families.of(registry)
+            self._records.families.gauges.include_throttle(self._records)
+            warn_of_multiprocess_mode(registry)
 
     def __repr__(self) -> str:
         # This takes no lock, because a debugger may call it while the lock is held.
@@ -363,51 +382,67 @@ class EvictionThrottle:
 
         Raises:
             TypeError: `evict` is asynchronous, produces something other than refusals, or is a generator that
-                returns its refusals. With an asynchronous client, use `evict_node` or `acquire`.
+                returns its refusals. With an asynchronous client, use `attempt_async`.
             ValueError: `budgets` is given, and a PDB's refusal does not know its pod.
         """
         require_blocking(evict)
-        histories = self._histories_for_call(key)
+        attempt = self._begin_attempt(key, budgets)
+        if attempt:
+            with attempt:
+                call_blocking(evict, key, attempt.record)
+        return attempt.requeue
+
+    async def attempt_async[K: Hashable](
+        self,
+        key: K,
+        evict: Callable[[K], AsyncIterable[Refusal] | Awaitable[Iterable[Refusal]]],
+        /,
+        *,
+        budgets: Budgets | None = None,
+    ) -> Requeue:
+        """Await `evict(key)` unless the key has to wait, record its refusals, and return when to try again.
+
+        This is `attempt` for an asynchronous client, and logs the same warnings. If `evict` raises an exception or the
+        call is cancelled, the key waits, because evictions may have been sent. The generator is then closed, and the
+        refusals that it has yielded still count.
+
+        Args:
+            key: The key, usually the name of a node.
+            evict: An asynchronous generator that sends the evictions for all of the key's pods. For each one that
+                fails, it yields `classify_refusal(error, pod)`. It may also be a coroutine function that returns a list.
+            budgets: A `BudgetIndex`. It ends the key's delay, and calls its `wake` function, as soon as a
+                PodDisruptionBudget (PDB) that has blocked a pod allows a disruption.
+
+        Returns:
+            `Requeue.DONE` if every eviction was accepted or found its pod gone, and otherwise a requeue for the end of
+            the key's delay. The throttle does no I/O, so `DONE` does not mean that the pods have stopped.
+
+        Raises:
+            TypeError: `evict` is a blocking function, or produces something other than refusals.
+            ValueError: `budgets` is given, and a PDB's refusal does not know its pod.
+        """
+        require_asynchronous(evict)
+        attempt = self._begin_attempt(key, budgets)
+        if attempt:
+            with attempt:
+                await call_asynchronous(evict, key, attempt.record)
+        return attempt.requeue
+
+    def _begin_attempt(self, key: Hashable, budgets: Budgets | None) -> _OwnAttempt | Denied:
+        histories_for_call(self, key)
         mark = self.mark()  # so that the index notices a PDB that changes while the evictions are in flight
         permit = self.acquire(key)
-        if not permit:
-            return permit.requeue
-        if permit._is_first_attempt():
-            histories.forget(key)
-        if budgets is not None:
-            budgets.forget(key)
-        blocking = []
-        with permit:
-            for refusal in refusals_of(evict, key):
-                permit.refused(refusal)
-                if refusal.blocks:
-                    blocking.append(refusal)
-            permit.succeeded()  # This does not undo a refusal.
-        if not blocking:
-            histories.forget(key)
-            return permit.requeue
-        for template, text in histories.of(key).lines_to_log(key, blocking):
-            _log.warning(template, text)
-        if budgets is not None:  # This must follow the permit's block, because a key in flight cannot be released.
-            for pod in pods_blocked_by_budgets(blocking):
-                budgets.waiting(key, pod, since=mark)
-        return permit.requeue
+        if permit:
+            return _OwnAttempt(permit, self._records, budgets, mark)
+        if self._records.families is not None:
+            self._records.families.throttled.labels(permit.reason).inc()
+        return permit
 
     def acquire(self, key: Hashable, /) -> Permit | Denied:
-        """Request permission to try the key's evictions now. This is for asynchronous clients; others use `attempt`.
+        """Request permission to try the key's evictions now. `attempt` and `attempt_async` do this for you.
 
         Send the evictions inside `with permit:`, because a permit that is only tested delays the key until it expires.
         Report every refusal, because a lone 404 counts as a success.
-
-        ```python
-        permit = throttle.acquire(node)
-        if permit:
-            with permit:
-                async for refusal in evict(node):
-                    permit.refused(refusal)
-                permit.succeeded()  # does not undo a refusal
-        return permit.requeue
-        ```
 
         Returns:
             A `Permit`, or a `Denied` if the key has to wait. If several callers request the same key at once, only
@@ -516,17 +551,6 @@ class EvictionThrottle:
             now = self._now()
             denied = [self._waiting(entry, now) for entry in self._entries.values()]
         return sorted((entry for entry in denied if entry is not None), key=lambda entry: str(entry.key))
-
-    def _blocked_keys(self) -> list[tuple[Hashable, float]]:
-        """Return each key that is stuck, with the seconds since it got stuck. A key can appear several times."""
-        # An attempt that raises an exception blocks its key without a refusal.
-        waiting = [denied for denied in self.snapshot() if denied.refusal is not None or denied.blocked_for > 0]
-        return [(denied.key, denied.blocked_for) for denied in waiting] + self._departures.late_nodes(self.now())
-
-    def _histories_for_call(self, key: Hashable) -> NodeHistories:
-        """Record that the key is still being drained, and return the histories of all keys."""
-        self._histories.note_call(key, self.now(), lambda: [denied.key for denied in self.snapshot()])
-        return self._histories
 
     # ------------------------------------------------------------------ called by Permit
 
@@ -675,6 +699,92 @@ class EvictionThrottle:
             now = self._last
         self._last = now
         return now
+
+
+@define(eq=False)
+class ThrottleRecords:
+    """What a throttle keeps besides the delays of its keys.
+
+    Attributes:
+        families: The metrics of the throttle's registry, if it has one.
+        histories: What earlier attempts have left behind for each blocked node.
+        departures: The pods that `evict_node` is waiting for.
+    """
+
+    # Weak, so that a throttle leaves the gauges as soon as it is dropped, and not at the next garbage collection.
+    _throttle: weakref.ref[EvictionThrottle]
+    families: Families | None = None
+    histories: NodeHistories = field(factory=NodeHistories)
+    departures: Departures = field(factory=Departures)
+
+    def blocked_keys(self) -> list[tuple[Hashable, float]]:
+        """Return each key that is stuck, with the seconds since it got stuck. A key can appear several times."""
+        throttle = self._throttle()
+        if throttle is None:
+            return []
+        # An attempt that raises an exception blocks its key without a refusal.
+        waiting = [denied for denied in throttle.snapshot() if denied.refusal is not None or denied.blocked_for > 0]
+        return [(denied.key, denied.blocked_for) for denied in waiting] + self.departures.late_nodes(throttle.now())
+
+
+def records_of(throttle: EvictionThrottle) -> ThrottleRecords:
+    """Return the throttle's records."""
+    return throttle._records
+
+
+def histories_for_call(throttle: EvictionThrottle, key: Hashable) -> NodeHistories:
+    """Record that the key is still being drained, and return the histories of all keys."""
+    histories = throttle._records.histories
+    histories.note_call(key, throttle.now(), lambda: [denied.key for denied in throttle.snapshot()])
+    return histories
+
+
+class _OwnAttempt:
+    """The result of one call of the caller's `evict`, which runs inside this context manager.
+
+    `attempt` and `attempt_async` differ only in how they make that call.
+    """
+
+    def __init__(self, permit: Permit, records: ThrottleRecords, budgets: Budgets | None, mark: int) -> None:
+        self._permit = permit
+        self._records = records
+        self._budgets = budgets
+        self._mark = mark
+        self._blocking: list[Refusal] = []
+
+    @property
+    def requeue(self) -> Requeue:
+        """When to try the key again. Read this after the `with` block."""
+        return self._permit.requeue
+
+    def __enter__(self) -> None:
+        if self._permit._is_first_attempt():
+            self._records.histories.forget(self._permit.key)
+        if self._budgets is not None:
+            self._budgets.forget(self._permit.key)
+        self._permit.__enter__()
+
+    def record(self, refusal: Refusal) -> None:
+        """Report a refusal at once, so that it counts even if `evict` does not finish."""
+        self._permit.refused(refusal)
+        if refusal.blocks:
+            self._blocking.append(refusal)
+        if self._records.families is not None:
+            self._records.families.attempts.labels(str(refusal.kind) if refusal.blocks else "gone").inc()
+
+    def __exit__(self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /) -> None:
+        key, has_finished = self._permit.key, et is None
+        if has_finished:
+            self._permit.succeeded()  # This does not undo a refusal.
+        self._permit.__exit__(et, e, tb)
+        if self._blocking:
+            for template, text in self._records.histories.of(key).lines_to_log(key, self._blocking):
+                _log.warning(template, text)
+        elif has_finished:
+            self._records.histories.forget(key)
+        if has_finished and self._budgets is not None:  # This comes last, because a key in flight cannot be released.
+            for pod in pods_blocked_by_budgets(self._blocking):
+                self._budgets.waiting(key, pod, since=self._mark)
 
 
 class _Entry(Struct, gc=False, eq=False):

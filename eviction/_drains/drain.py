@@ -19,7 +19,7 @@ from eviction._drains.progress import BlockReason, DrainError, DrainResult, Node
 from eviction._drains.run import DrainRun
 from eviction._drains.send.requests import Client, set_cordoned
 from eviction._drains.uncordons import OwnUncordons, announce_uncordon
-from eviction._metrics import EvictionMetrics
+from eviction._metrics import EvictionMetrics, default_metrics
 from eviction._send.evict import CallsApi
 from informer._client.http.api_client import find_api_client
 from informer._core.functions import is_asynchronous
@@ -187,7 +187,8 @@ async def drain(
             only your own cordons after a failure. If it raises an exception, the drain stops and raises that exception.
         throttle: Paces the retries of rejected evictions. The default is the throttle of `metrics`, or else a new
             `EvictionThrottle` with an interval of 30 s.
-        metrics: The `EvictionMetrics` in which to record evictions and drains. By default, nothing is recorded.
+        metrics: The `EvictionMetrics` in which to record evictions and drains. By default, they are recorded only if
+            `throttle` has a `registry`.
 
     Returns:
         The final `NodeProgress` of each node.
@@ -219,6 +220,8 @@ async def drain(
     brings_own_throttle = throttle is not None or metrics is not None
     if retry_interval is None and not brings_own_throttle:
         retry_interval = KUBECTL_RETRY_SECONDS
+    if metrics is None and isinstance(throttle, EvictionThrottle):
+        metrics = default_metrics(throttle)
     drainer_arguments = pod_arguments | {
         "wait_for_volumes": wait_for_volumes,
         "volume_timeout": volume_timeout,

@@ -53,7 +53,7 @@ from eviction._drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
 from eviction._drains.send.volumes import AttachmentFinder, NodeVolumes
 from eviction._drains.send.watches import OptionalWatch, pod_field_selectors
 from eviction._drains.tally import DrainTally
-from eviction._metrics import DefaultMetrics, EvictionMetrics
+from eviction._metrics import EvictionMetrics, default_metrics
 from informer._core.changes import Change, Quarantined, Removed
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
@@ -239,8 +239,8 @@ class Drainer:
         if throttle is None:
             throttle = EvictionThrottle(clock=self._now) if metrics is None else metrics.throttle
         registry = setup_of(factory).options.registry
-        if metrics is None and registry is not None:
-            metrics = DefaultMetrics(registry, throttle=throttle)
+        if metrics is None:
+            metrics = default_metrics(throttle, registry)
         self._request_slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
         self._evictor = Evictor(
             self._client, throttle, metrics, self._request_slots, wake=self._wake, retry_seconds=retry_seconds

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias, TypedDict, TypeVar
 import msgspec
 from attrs import frozen
 
-from eviction._decide.pods import FINISHED, PodRef, tolerates_cordon
+from eviction._decide.pods import FINISHED, PodRef, tolerates_cordon, with_own_grace_period
 from informer._core.changes import Added, Change, Removed, Updated
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
@@ -157,7 +157,7 @@ class Pod(_Fields, frozen=True):
         """Return the `PodRef` that an eviction request and a PDB's selector need."""
         meta = self.metadata
         ready = self.status.ready
-        return PodRef(
+        ref = PodRef(
             name=meta.name,
             namespace=meta.namespace,
             uid=meta.uid,
@@ -165,8 +165,8 @@ class Pod(_Fields, frozen=True):
             labels=meta.labels or {},
             phase=self.status.phase,
             ready=None if ready is None else ready == "True",
-            _has_zero_grace=self.spec.termination_grace_period_seconds == 0,
         )
+        return with_own_grace_period(ref, self.spec.termination_grace_period_seconds)
 
     @property
     def key(self) -> str:

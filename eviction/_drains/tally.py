@@ -6,9 +6,10 @@ from collections.abc import Callable
 
 from attrs import define, field
 
-from eviction._decide.throttle import EvictionThrottle
+from eviction._decide.throttle import EvictionThrottle, records_of
 from eviction._drains.progress import NodeProgress
-from eviction._metrics import DrainSample, EvictionMetrics
+from eviction._families import DrainSample
+from eviction._metrics import EvictionMetrics, families_of
 
 
 @define
@@ -37,7 +38,7 @@ class DrainTally:
 
     def __attrs_post_init__(self) -> None:
         if self._metrics is not None:
-            self._metrics._include(self)
+            families_of(self._metrics).gauges.include(self)
 
     def begin(self, node: str) -> None:
         """Count a node as draining, unless it is counted already."""
@@ -54,7 +55,7 @@ class DrainTally:
         drain.is_failed = progress.failed
         if progress.timed_out and not drain.has_timed_out and self._metrics is not None:
             drain.has_timed_out = True
-            self._metrics._count_timeout()
+            families_of(self._metrics).timeouts.inc()
 
     def forget(self, node: str) -> None:
         """Stop counting a node."""
@@ -67,4 +68,5 @@ class DrainTally:
         drains = self._drains.copy().values()  # the copy is atomic, unlike an iteration
         now = self._clock()
         ages = [now - drain.began_at for drain in drains if not drain.is_failed]
-        return DrainSample(len(ages), len(drains) - len(ages), max(ages, default=0.0), self._throttle)
+        records = None if self._throttle is None else records_of(self._throttle)
+        return DrainSample(len(ages), len(drains) - len(ages), max(ages, default=0.0), records)

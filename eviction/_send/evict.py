@@ -21,9 +21,9 @@ from eviction._decide.pods import PodLike, PodRef, node_of, pods_to_evict
 from eviction._decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction._decide.requeue import Requeue
 from eviction._decide.seconds import at_least
-from eviction._decide.throttle import Denied, EvictionThrottle
+from eviction._decide.throttle import Denied, EvictionThrottle, histories_for_call, records_of
 from eviction._decide.throttle_gate import ThrottleGate
-from eviction._metrics import EvictionMetrics
+from eviction._metrics import EvictionMetrics, default_metrics, families_of
 
 if TYPE_CHECKING:
     from eviction._decide.departures import Triage
@@ -235,7 +235,7 @@ async def evict_node(
         budgets: An index of PodDisruptionBudgets. With it, evictions that would be rejected are skipped, and the
             node is released as soon as a budget allows a disruption again.
         concurrency: The maximum number of concurrent requests.
-        metrics: The metrics in which to record the attempts.
+        metrics: The metrics in which to record the attempts. The default is the throttle's `registry`, if it has one.
         grace_period: The termination grace period in seconds. The default is each pod's own, but at least 1. Unlike in
             `drain`, 0 force-deletes the pod, without waiting for its containers to stop.
 
@@ -267,10 +267,12 @@ async def evict_node(
     except ValueError:
         budget_gate.pass_on({})
         raise
-    if metrics is not None:
-        metrics._include_throttle(throttle)
-    histories = throttle._histories_for_call(node)
-    departures = throttle._departures
+    if metrics is None:
+        metrics = default_metrics(throttle)
+    else:
+        families_of(metrics).gauges.include_throttle(records_of(throttle))
+    histories = histories_for_call(throttle, node)
+    departures = records_of(throttle).departures
     triage = departures.triage(node, refs, throttle.now())
     leaving = LeavingPods(client, departures, triage, deadline, throttle.now)
 
@@ -342,7 +344,7 @@ def _select(pods: Iterable[PodLike], throttle: EvictionThrottle) -> list[PodRef]
     # A webhook that handles an eviction itself can remove the pod's owner, which must not make the pod require `force`.
     now = throttle.now()
     for position, ref in enumerate(map(PodRef.of, given)):
-        if throttle._departures.is_leaving(ref, now):
+        if records_of(throttle).departures.is_leaving(ref, now):
             given[position] = ref
     try:
         selected = pods_to_evict(pod for pod in given if not isinstance(pod, PodRef))

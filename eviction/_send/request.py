@@ -15,7 +15,7 @@ from aiohttp import ClientError
 
 from eviction._decide.departures import Presence
 from eviction._decide.fields import read
-from eviction._decide.pods import FINISHED, PodRef
+from eviction._decide.pods import FINISHED, PodRef, grace_period_to_send
 from eviction._decide.refusal import FOREIGN_JSON, WEB_PAGE, Refusal, RefusalKind, classify, classify_refusal
 from eviction._decide.status import Answer, read_response
 from informer._client.http.api_client import find_api_client
@@ -144,9 +144,8 @@ def _path(pod: PodRef) -> str:
 
 
 def _delete_options(pod: PodRef, grace_period: int | None) -> dict[str, Any]:
-    if grace_period is None and pod._has_zero_grace:
-        grace_period = 1  # With 0, the API server would remove the pod without waiting for the kubelet to stop it.
-    return {"preconditions": {"uid": pod.uid}} | ({} if grace_period is None else {"gracePeriodSeconds": grace_period})
+    seconds = grace_period_to_send(pod, grace_period)
+    return {"preconditions": {"uid": pod.uid}} | ({} if seconds is None else {"gracePeriodSeconds": seconds})
 
 
 def _read(reply: Reply) -> Answer:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from datetime import UTC, datetime
 from functools import partial
@@ -77,8 +78,8 @@ async def generator_function(_node):
     "wrap", [lambda it: it, partial, lambda it: lambda node: it(str(node))], ids=["bare", "partial", "lambda"]
 )
 def test_asynchronous_function_is_refused(throttle, function, wrap):
-    """When `evict` is asynchronous, it should raise and name the alternatives, instead of reporting a success."""
-    with pytest.raises(TypeError, match=r"use evict_node\(\) or acquire\(\)"):
+    """When `evict` is asynchronous, it should raise and name the alternative, instead of reporting a success."""
+    with pytest.raises(TypeError, match=r"use attempt_async\(\)"):
         throttle.attempt("n1", wrap(function))
 
 
@@ -142,3 +143,90 @@ def test_generator_must_not_return_its_refusals(throttle):
     with pytest.raises(TypeError, match="yield each refusal"):
         throttle.attempt("n1", evict)
     assert throttle.peek("n1").retry_in == 30
+
+
+# ---------------------------------------------------------------- attempt_async
+
+
+async def returns_a_list(_node):
+    return [GONE, evolve(BLOCKED, pod=WEB)]
+
+
+async def yields(node):
+    for refusal in await returns_a_list(node):
+        yield refusal
+
+
+@pytest.mark.parametrize("function", [returns_a_list, yields])
+@pytest.mark.parametrize(
+    "wrap", [lambda it: it, partial, lambda it: lambda node: it(str(node))], ids=["bare", "partial", "lambda"]
+)
+async def test_asynchronous_attempt_throttles_logs_and_wakes(throttle, clock, caplog, function, wrap):
+    """When an asynchronous `evict` is blocked, it should make the node wait, log the pod, and let the index wake it."""
+    woken = []
+    budgets = BudgetIndex(throttle, wake=woken.append)
+    budgets.set(budget("web", {"app": "web"}, allowed=0, namespace="default"))
+    for delay in (30, 20):
+        assert await throttle.attempt_async("n1", wrap(function), budgets=budgets) == Requeue.after(delay)
+        clock.advance(10)
+    assert caplog.messages == ["n1: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption)"]
+    budgets.set(budget("web", {"app": "web"}, allowed=1, namespace="default"))
+    assert woken == ["n1"]
+    assert await throttle.attempt_async("n1", coroutine_function, budgets=budgets) == Requeue.DONE
+
+
+@pytest.mark.parametrize(("refusals", "delay"), [([], 30), ([GONE], 30), ([evolve(BLOCKED, retry_after=90)], 90)])
+async def test_cancelled_attempt_counts(throttle, caplog, refusals, delay):
+    """When `attempt_async` is cancelled, it should close the generator, keep its refusals, and make the node wait."""
+    closed = []
+
+    async def evict(node):
+        try:
+            for refusal in refusals:
+                yield refusal
+            await asyncio.sleep(3600)
+        finally:
+            closed.append(node)
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(throttle.attempt_async("n1", evict), 5)
+    denied = throttle.peek("n1")
+    assert (closed, denied.retry_in, denied.reason != "in flight") == (["n1"], delay, True)
+    assert len(caplog.messages) == sum(refusal.blocks for refusal in refusals)
+
+
+async def test_generator_is_closed_after_a_wrong_item(throttle):
+    """When an asynchronous generator yields an exception instead of a refusal, it should close the generator and raise."""
+    closed = []
+
+    async def evict(node):
+        try:
+            yield ValueError()
+        finally:
+            closed.append(node)
+
+    with pytest.raises(TypeError, match="must yield Refusal objects"):
+        await throttle.attempt_async("n1", evict)
+    assert closed == ["n1"]
+
+
+def blocking_generator(_node):
+    yield BLOCKED
+
+
+async def returns_nothing(_node):
+    pass
+
+
+@pytest.mark.parametrize("evict", [[], blocking_generator, lambda _node: [], returns_nothing])
+async def test_asynchronous_attempt_refuses_other_functions(throttle, evict):
+    """When `evict` is no function, blocks, or returns None, `attempt_async` should raise instead of reporting a success."""
+    with pytest.raises(TypeError, match="evict must "):
+        await throttle.attempt_async("n1", evict)
+
+
+async def test_concurrent_attempts_call_evict_once(throttle):
+    """When two tasks attempt the same node, it should call `evict` in only one of them."""
+    evict = Mock(side_effect=lambda _node: asyncio.sleep(1, []))
+    requeues = await asyncio.gather(*(throttle.attempt_async("n1", evict) for _ in range(2)))
+    assert (requeues, evict.call_count) == ([Requeue.DONE, Requeue.after(30)], 1)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import BudgetIndex, EvictionMetrics, EvictionThrottle, PodRef, evict_node
+from eviction import BudgetIndex, EvictionMetrics, EvictionThrottle, PodRef, Refusal, RefusalKind, drain, evict_node
 
-from .evicting import GONE, OVERLOAD, Clock, FakeApi, pdb_rejection
+from .drains.simulation import Simulation
+from .evicting import BLOCKED, GONE, OVERLOAD, Clock, FakeApi, pdb_rejection
 from .test_budgets import budget
 from .test_budgets import pod as labelled
 
@@ -118,3 +119,58 @@ async def test_gauges_cover_the_throttle_of_evict_node(throttle) -> None:
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle())
     await evict_node(FakeApi({"a": pdb_rejection()}), "n1", [labelled("a")], throttle=throttle, metrics=metrics)
     assert registry.get_sample_value("eviction_blocked_keys") == 1
+
+
+# ---------------------------------------------------------------- EvictionThrottle(registry=…)
+
+
+async def test_throttle_exports_its_attempts(clock) -> None:
+    """When a throttle has a registry, it should export the gauges, and count the refusals and postponements."""
+    registry = CollectorRegistry()
+    throttle, value = EvictionThrottle(clock=clock, registry=registry), registry.get_sample_value
+    refusals = [BLOCKED, Refusal(RefusalKind.REPLACED, "another pod has that name")]
+    for _ in range(2):
+        throttle.attempt("n1", Mock(return_value=refusals))
+        await throttle.attempt_async("n2", AsyncMock(return_value=refusals))
+        clock.advance(10)
+    assert (value("eviction_blocked_keys"), value("eviction_oldest_block_seconds")) == (2, 20)
+    assert [value("eviction_attempts_total", {"result": result}) for result in ("budget", "gone")] == [2, 2]
+    assert value("eviction_throttled_total", {"reason": "interval"}) == 2
+
+
+@pytest.mark.parametrize("passes_metrics", [False, True])
+async def test_throttles_and_metrics_share_a_registry(clock, passes_metrics) -> None:
+    """When several throttles and an `EvictionMetrics` share a registry, it should count each request and key once."""
+    registry = CollectorRegistry()
+    first = EvictionThrottle(clock=clock, registry=registry)
+    metrics = EvictionMetrics(registry, throttle=first)
+    second = EvictionThrottle(clock=clock, registry=registry)
+    api, value = FakeApi({"a": pdb_rejection()}), registry.get_sample_value
+    for throttle in (first, second) * 2:
+        await evict_node(api, "n1", [labelled("a")], throttle=throttle, metrics=metrics if passes_metrics else None)
+    assert value("eviction_attempts_total", {"result": "budget"}) == value("eviction_request_seconds_count") == 2
+    assert value("eviction_throttled_total", {"reason": "interval"}) == value("eviction_blocked_keys") == 2
+
+
+def test_dropped_throttle_leaves_the_gauges(clock) -> None:
+    """When each drain of a node has a throttle of its own, it should count only the throttle that is still in use."""
+    registry = CollectorRegistry()
+    for _ in range(3):
+        throttle = EvictionThrottle(clock=clock, registry=registry)
+        throttle.attempt("n1", lambda _node: [BLOCKED])
+    assert registry.get_sample_value("eviction_blocked_keys") == 1
+
+
+async def test_drain_records_on_the_registry_of_its_throttle(clock) -> None:
+    """When `drain` is given a throttle with a registry, it should count its evictions there."""
+    registry = CollectorRegistry()
+    async with Simulation() as server, server.api_client() as api:
+        server.pod(*server.nodes(1))
+        await drain(api, "n0", throttle=EvictionThrottle(clock=clock, registry=registry))
+    assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 1
+
+
+def test_registry_must_be_a_registry() -> None:
+    """When `registry` is something else, it should raise."""
+    with pytest.raises(TypeError, match="registry must be a CollectorRegistry, not bool"):
+        EvictionThrottle(registry=True)

@@ -30,7 +30,8 @@ from eviction._drains.decide.pod_state import LEAVING, Event, Order, PodState, S
 from eviction._drains.decide.scheduler import EvictionScheduler
 from eviction._drains.objects import Pod
 from eviction._drains.send.requests import Client, find_pods, remove_pod, run_all
-from eviction._metrics import EvictionMetrics, PartOfKey
+from eviction._families import PartOfKey
+from eviction._metrics import EvictionMetrics
 from eviction._send.evict import Outcome
 from informer._core.errors import ApiError
 from informer._core.portable_timeout import portable
