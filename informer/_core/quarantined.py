@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from attrs import define, field, frozen
@@ -15,8 +16,9 @@ from informer._codec.metadata import set_identity
 from informer._core import fix_commands
 from informer._core._base_errors import ContentNotKeptError
 from informer._core.arguments import require_instance, require_string
+from informer._core.constant_reasons import is_constant
 from informer._core.objects import ObjectMeta
-from informer._core.problems import Problem, concealed, excerpt
+from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
 from informer._core.resource import Resource, require_resource
 
 _SHOWN = 10
@@ -108,6 +110,15 @@ class QuarantinedObject:
         """The first ten problems in one line, each with its field, value, reason and expected value."""
         return summarize(self.problems, str)
 
+    @property
+    def safe_summary(self) -> str:
+        """The first ten invalid fields in one line that quotes no value, for a status, an Event or a notification.
+
+        It names each field and what is expected there. It gives a reason only if that is a fixed text of this library,
+        such as `not a duration: missing unit`, because any other reason may quote the object.
+        """
+        return summarize_safely(self.problems)
+
     def to_dict(self) -> dict[str, Any]:
         """Return the whole object as a new dict, for example to run its finalizer.
 
@@ -165,6 +176,24 @@ def summarize(problems: Sequence[Problem], describe: Callable[[Problem], str]) -
 def content_of(entry: QuarantinedObject) -> Content:
     """Return the holder of an entry's JSON. The quarantine may empty it to stay within `max_bytes`."""
     return entry._raw
+
+
+def summarize_safely(problems: Sequence[Problem], *, with_reasons: bool = True) -> str:
+    """Describe the first problems in one line, without any text that may come from the object's values."""
+    return summarize(problems, partial(_describe_safely, with_reason=with_reasons))
+
+
+def _describe_safely(problem: Problem, *, with_reason: bool) -> str:
+    if isinstance(problem, KnownBadProblem):
+        return problem.reason  # it comes from the program
+    if not problem.path:
+        return "the operator's log has the reason"
+    text = f"{excerpt(problem.path_text)} is {'invalid' if problem.value else 'missing or invalid'}"
+    if with_reason and is_constant(problem.reason):
+        text += f": {problem.reason}"
+    if problem.expected and problem.expected_is_constant:
+        text += f" (expected: {problem.expected})"
+    return text
 
 
 def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:

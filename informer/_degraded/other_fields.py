@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from attrs import evolve
 
 from informer._codec import fields
+from informer._core.constant_reasons import is_constant
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
 from informer._core.problems import Path, Problem
 from informer._core.quoting import may_quote, may_quote_key, unquoted
@@ -65,6 +66,8 @@ def without_other_fields(
 def _texts(problem: Problem) -> dict[str, str]:
     """Return the attributes that may quote the object, by name."""
     texts = {"reason": problem.reason, "expected": problem.expected, "no_command": problem.no_command}
+    if is_constant(problem.reason):
+        del texts["reason"]
     if problem.expected_is_constant:
         del texts["expected"]
     return {name: text for name, text in texts.items() if text}

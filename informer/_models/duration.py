@@ -70,7 +70,7 @@ class Duration(timedelta):
         try:
             nanoseconds = parse_duration(str.__str__(text))
         except DurationError as error:
-            raise ValueError(f"not a duration: {error}") from None
+            raise ValueError(str(error)) from None
         microseconds = max(abs(nanoseconds) // 1000, 1) if nanoseconds else 0
         return cls(microseconds=-microseconds if nanoseconds < 0 else microseconds)
 

@@ -25,6 +25,7 @@ from attrs import define, field
 
 from informer._codec import fields, raw_json
 from informer._codec.fields import Steps
+from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
 from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
@@ -78,20 +79,20 @@ _EXPECTED: Mapping[str, Callable[[Any], str]] = {
     INT_OR_STRING: lambda _: "integer or string",
 }
 _REASONS = {
-    "additionalProperties": "has members that are not allowed",
-    "maxItems": "too many items",
-    "maxLength": "too long",
-    "maxProperties": "too many members",
-    "maximum": "too large",
-    "minItems": "too few items",
-    "minLength": "too short",
-    "minProperties": "too few members",
-    "minimum": "too small",
-    "multipleOf": "not a multiple",
-    "allOf": "does not fit all schemas of allOf",
-    "anyOf": "fits no schema of anyOf",
-    "oneOf": "does not fit exactly one schema of oneOf",
-    "not": "fits the schema of not",
+    "additionalProperties": constant("has members that are not allowed"),
+    "maxItems": constant("too many items"),
+    "maxLength": constant("too long"),
+    "maxProperties": constant("too many members"),
+    "maximum": constant("too large"),
+    "minItems": constant("too few items"),
+    "minLength": constant("too short"),
+    "minProperties": constant("too few members"),
+    "minimum": constant("too small"),
+    "multipleOf": constant("not a multiple"),
+    "allOf": constant("does not fit all schemas of allOf"),
+    "anyOf": constant("fits no schema of anyOf"),
+    "oneOf": constant("does not fit exactly one schema of oneOf"),
+    "not": constant("fits the schema of not"),
 }
 
 

@@ -10,6 +10,24 @@ import re
 from datetime import date
 
 from informer._codec import raw_json
+from informer._core.constant_reasons import constant
+
+_EMPTY_DURATION = constant("not a duration: it is empty")
+_MISSING_NUMBER = constant("not a duration: a number is missing")
+_MISSING_UNIT = constant("not a duration: missing unit")
+_UNKNOWN_UNIT = constant("not a duration: unknown unit; units are ns, us, ms, s, m, h")
+_TOO_LONG = constant("not a duration: it is longer than 290 years")
+_EMPTY_QUANTITY = constant("not a quantity: it is empty")
+_UNKNOWN_SUFFIX = constant(
+    "not a quantity: unknown unit; units are n, u, m, k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi, Ei or an exponent such as e3"
+)
+_LARGE_EXPONENT = constant("not a quantity: the exponent is too large")
+_NO_NUMBER = constant("not a quantity: there is no number")
+_NO_TIMESTAMP = constant("not an RFC 3339 timestamp")
+_NO_SUCH_DAY = constant("not an RFC 3339 timestamp: there is no such day")
+_NO_SUCH_TIME = constant("not an RFC 3339 timestamp: there is no such time of day")
+_NOT_WHOLE = constant("not a whole number")
+_BEYOND_32_BITS = constant("does not fit into 32 bits")
 
 # The units of Go's time.ParseDuration in nanoseconds. Go accepts both the micro sign (U+00B5) and Greek mu (U+03BC).
 _UNITS = {
@@ -24,7 +42,6 @@ _UNITS = {
 }
 _TERM = re.compile(r"([0-9]*)(\.[0-9]*)?([^0-9.]*)")
 _LIMIT = 1 << 63
-_UNIT_LIST = "ns, us, ms, s, m, h"
 
 
 class DurationError(ValueError):
@@ -45,26 +62,26 @@ def parse_duration(text: str) -> int:
     if rest == "0":
         return 0
     if not rest:
-        raise DurationError("it is empty")
+        raise DurationError(_EMPTY_DURATION)
     total, position = 0, 0
     while position < len(rest):
         match = _TERM.match(rest, position)
         assert match is not None  # the pattern matches everything, if only as nothing
         whole, fraction, unit = match.groups()
         if not whole and fraction in {None, "."}:
-            raise DurationError("a number is missing")
+            raise DurationError(_MISSING_NUMBER)
         if not unit:
-            raise DurationError("missing unit")
+            raise DurationError(_MISSING_UNIT)
         if unit not in _UNITS:
-            raise DurationError(f"unknown unit; units are {_UNIT_LIST}")
+            raise DurationError(_UNKNOWN_UNIT)
         total += _whole(whole) * _UNITS[unit] + _fraction(fraction, _UNITS[unit])
         if total > _LIMIT:
-            raise DurationError("it is longer than 290 years")
+            raise DurationError(_TOO_LONG)
         position = match.end()
     if sign == "-":
         return -total
     if total == _LIMIT:
-        raise DurationError("it is longer than 290 years")
+        raise DurationError(_TOO_LONG)
     return total
 
 
@@ -72,7 +89,7 @@ def _whole(digits: str) -> int:
     # Go accepts any number of leading zeros, but Python's `int()` rejects more than 4,300 digits.
     digits = digits.lstrip("0")
     if len(digits) > 19:
-        raise DurationError("it is longer than 290 years")
+        raise DurationError(_TOO_LONG)
     return int(digits or "0")
 
 
@@ -94,7 +111,7 @@ def duration_problem(text: str) -> str | None:
     try:
         parse_duration(text)
     except DurationError as error:
-        return f"not a duration: {error}"
+        return str(error)
     return None
 
 
@@ -103,7 +120,6 @@ def duration_problem(text: str) -> str | None:
 _QUANTITY = re.compile(r"[+-]?([0-9]*(?:\.[0-9]*)?)([eEinumkKMGTP]*(?:[+-]?[0-9]*))")
 _SUFFIXES = frozenset({"", *"numkMGTPE", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"})
 _EXPONENT = re.compile(r"[eE][+-]?[0-9]+")
-_SUFFIX_LIST = "n, u, m, k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi, Ei or an exponent such as e3"
 
 
 def split_quantity(text: str) -> tuple[str, str]:
@@ -116,18 +132,18 @@ def split_quantity(text: str) -> tuple[str, str]:
 def quantity_problem(text: str) -> str | None:
     """Return why Kubernetes' `resource.ParseQuantity` rejects a string, or None."""
     if not text:
-        return "not a quantity: it is empty"
+        return _EMPTY_QUANTITY
     match = _QUANTITY.match(text)
     assert match is not None  # the pattern matches everything, if only as nothing
     number, suffix = match.groups()
     exponent = _EXPONENT.fullmatch(suffix)
     if match.end() < len(text) or not (exponent or suffix in _SUFFIXES):
-        return f"not a quantity: unknown unit; units are {_SUFFIX_LIST}"
+        return _UNKNOWN_SUFFIX
     if exponent and not _fits(suffix[1:], 64):
-        return "not a quantity: the exponent is too large"
+        return _LARGE_EXPONENT
     # Go treats a missing number as zero, but only on its int64 fast path, which these suffixes do not take.
     if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and int(suffix[1:]) < -9)):
-        return "not a quantity: there is no number"
+        return _NO_NUMBER
     return None
 
 
@@ -153,15 +169,15 @@ def time_problem(text: str, *, micro: bool = False) -> str | None:
     """
     match = _TIME.fullmatch(text)
     if match is None:
-        return "not an RFC 3339 timestamp"
+        return _NO_TIMESTAMP
     year, month, day, hour, minute, second = (int(part) for part in match.groups()[:6])
     fraction, offset_hours, offset_minutes = match.groups()[6:]
     try:
         date(year or 2000, month, day)  # Python has no year 0, so use another leap year.
     except ValueError:
-        return "not an RFC 3339 timestamp: there is no such day"
+        return _NO_SUCH_DAY
     if hour > 23 or minute > 59 or second > 59 or int(offset_hours or 0) > 24 or int(offset_minutes or 0) > 60:
-        return "not an RFC 3339 timestamp: there is no such time of day"
+        return _NO_SUCH_TIME
     if micro and len(fraction or "") != 6:
         return f"a MicroTime has six digits of a second's fraction, not {len(fraction or '')}"
     return None
@@ -211,8 +227,8 @@ def int_or_string_rule(raw: bytes) -> str | None:
     if kind != "a number":
         return f"{kind}, neither an integer nor a string"
     if not _INTEGER.fullmatch(raw):
-        return "not a whole number"
-    return None if _fits(raw.decode(), 32) else "does not fit into 32 bits"
+        return _NOT_WHOLE
+    return None if _fits(raw.decode(), 32) else _BEYOND_32_BITS
 
 
 def string_of(raw: bytes) -> tuple[str, str | None]:

@@ -33,6 +33,7 @@ from informer._core.arguments import require_string, wrong_type
 from informer._core.functions import require_takes
 from informer._core.seconds import as_seconds
 from informer._core.tasks import QuietTask, TaskGroup, create_task
+from informer._degraded.quarantine import Quarantine
 from informer._health.probes import liveness, readiness
 from informer._informers.factory import InformerFactory
 from informer._informers.options import InformerOptions, options_or_default
@@ -661,9 +662,10 @@ class Manager:
         count_leader(self._registry, self.name, +1)
         try:
             async with TaskGroup() as background:
+                warnings = report_troubles(events, self._troubles, self._quarantines)
                 tasks = [
                     background.create_task(events.run(), name="events"),
-                    background.create_task(report_troubles(events, self._troubles), name="lasting warnings"),
+                    background.create_task(warnings, name="lasting warnings"),
                 ]
                 with listening(self._api, writer.add_unseen):
                     await self._run_controllers()
@@ -673,6 +675,10 @@ class Manager:
         finally:
             self._writer = self._group = None
             count_leader(self._registry, self.name, -1)
+
+    def _quarantines(self) -> Iterator[Quarantine]:
+        for informer in self.factory.informers:
+            yield from runtime_of(informer).quarantines
 
     def _troubles(self) -> Iterator[Trouble]:
         yield from map(unreadable, self.factory.quarantined())

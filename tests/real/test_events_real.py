@@ -67,7 +67,7 @@ async def test_kubectl_describe_shows_why_an_object_is_invalid(core: Cluster) ->
     assert line.split()[:2] == ["Warning", "Unreadable"]
     assert "(x2 over" in line
     assert "widgets" in line
-    assert "spec.timeout is invalid (expected: a duration such as 10m)" in line
+    assert "spec.timeout is invalid: not a duration: missing unit (expected: a duration such as 10m)" in line
     assert f"kubectl patch {kind} bad -n {namespace}" in line
     assert "Unreadable" not in await core.kubectl("describe", kind, "good", "-n", namespace)
 

@@ -297,14 +297,15 @@ def test_blocking_informer_does_not_quote_the_password(tmp_path):
     ("spec", "path"), [({"timeout": "10 minutes"}, "spec.timeout"), ({"timeouts": ["10 minutes"]}, "spec.timeouts[*]")]
 )
 async def test_only_the_log_quotes_an_invalid_scalar(spec, path):
-    """When a scalar is invalid, the log should quote it. The Event should name only the field, what is expected and a fix."""
+    """When a scalar is invalid, the log should quote it. The Event should describe the field and a fix without it."""
     outlet = Outlet()
     async with FakeApiServer([DATABASES, EVENTS]) as server, server.api_client() as api:
         server.create(DATABASES, database(spec))
         message, _ = await event_and_log(server, api, {"checks": [checks.duration(path)]}, outlet)
     field = path.replace("*", "0")
     assert any(f'{field} is "10 minutes": not a duration' in text for text in outlet.texts)
-    assert f"{field} is invalid (expected: a duration such as 10m). To fix it, run: kubectl patch" in message
+    reason = "not a duration: unknown unit; units are ns, us, ms, s, m, h"
+    assert f"{field} is invalid: {reason} (expected: a duration such as 10m). To fix it, run: kubectl patch" in message
     assert "minutes" not in message
 
 

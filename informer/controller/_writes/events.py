@@ -8,9 +8,11 @@ import heapq
 import math
 import re
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Set
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from functools import partial
+from itertools import islice
 from typing import Any, NamedTuple
 
 from attrs import define, evolve
@@ -19,13 +21,16 @@ from informer._client.http.transport import Transport
 from informer._core import fix_commands
 from informer._core.objects import KubeObject
 from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
-from informer._core.quarantined import QuarantinedObject, summarize
+from informer._core.quarantined import QuarantinedObject, summarize_safely
 from informer._core.quoting import MASK
 from informer._core.resource import Resource
+from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
 from informer.controller._writes.event_delivery import Delivery, Series
 
 UNREADABLE = "Unreadable"
 """The `reason` of the Event about a quarantined object."""
+READABLE = "Readable"
+"""The `reason` of the Event about an object that has had the Event `Unreadable`, and is valid again."""
 RECONCILE_FAILED = "ReconcileFailed"
 """The `reason` of the Event about an object whose reconciles keep failing."""
 BURST = 25
@@ -126,8 +131,8 @@ class EventRecorder:
     def _is_allowed(self, uid: str, reason: str, *, warning: bool) -> bool:
         """Take one token from an object's bucket. Return False if the bucket is empty."""
         # Routine Events can keep a bucket empty. So each type has its own, as in client-go, and so do the library's
-        # warnings.
-        bucket = (uid, warning, reason in {UNREADABLE, RECONCILE_FAILED})
+        # own Events.
+        bucket = (uid, warning, reason in {UNREADABLE, READABLE, RECONCILE_FAILED})
         now = asyncio.get_running_loop().time()
         allowance = self._allowances.get(bucket) or _Allowance(BURST, now)
         allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)
@@ -178,9 +183,44 @@ class EventRecorder:
         }
 
 
-async def report_troubles(events: EventRecorder, troubles: Callable[[], Iterable[Trouble]]) -> None:
-    """Keep a Warning Event on each object that has a trouble, by renewing the Event before it expires."""
+class _Recoveries:
+    """Finds the objects that have had the Event `Unreadable`, and that no informer quarantines any longer.
+
+    Attributes:
+        warned: The UIDs of the objects that have had that Event, and no `Readable` since.
+    """
+
+    def __init__(self) -> None:
+        self.warned: set[str] = set()
+        self._recovered: dict[str, QuarantinedObject] = {}
+
+    def on_change(self, change: QuarantineChange) -> None:
+        """Note that an object has recovered. If it is quarantined again, that no longer counts."""
+        entry = change.entry
+        if change.transition is Transition.RECOVERED and entry.uid in self.warned:
+            self._recovered[entry.uid] = entry
+        else:
+            self._recovered.pop(entry.uid, None)
+
+    def take(self, limit: int, still_invalid: Set[str]) -> list[QuarantinedObject]:
+        """Remove and return the last entries of the first recovered objects, and forget the deleted objects."""
+        self._recovered = {uid: entry for uid, entry in self._recovered.items() if uid not in still_invalid}
+        taken = [self._recovered.pop(uid) for uid in [*islice(self._recovered, limit)]]
+        self.warned &= self._recovered.keys() | still_invalid
+        return taken
+
+
+async def report_troubles(
+    events: EventRecorder,
+    troubles: Callable[[], Iterable[Trouble]],
+    quarantines: Callable[[], Iterable[Quarantine]] = tuple,
+) -> None:
+    """Keep a Warning Event on each object that has a trouble, by renewing the Event before it expires.
+
+    An object that has had the Event `Unreadable` gets the Event `Readable` once it has recovered in all `quarantines`.
+    """
     reported_at: dict[Hashable, float] = {}
+    recoveries = _Recoveries()
     while True:
         now = asyncio.get_running_loop().time()
         current: dict[Hashable, Trouble] = {
@@ -188,12 +228,24 @@ async def report_troubles(events: EventRecorder, troubles: Callable[[], Iterable
         }
         reported_at = {identity: reported_at.get(identity, -math.inf) for identity in current}
         due = [identity for identity, at in reported_at.items() if now - at >= _REPEAT_SECONDS]
-        for identity in heapq.nsmallest(_PER_LOOK, due, key=reported_at.__getitem__):
+
+        # Recoveries and warnings each get at least half of the Events, so that neither can hold up the other.
+        invalid = {one.obj.uid for one in current.values() if one.reason == UNREADABLE}
+        recovered = recoveries.take(max(_PER_LOOK - len(due), _PER_LOOK // 2), invalid)
+        for entry in recovered:
+            events.record(entry.resource, entry, READABLE, "is valid again, and no longer withheld", warning=False)
+        for identity in heapq.nsmallest(_PER_LOOK - len(recovered), due, key=reported_at.__getitem__):
             trouble = current[identity]
             events.record(trouble.resource, trouble.obj, trouble.reason, trouble.message(), warning=True)
             reported_at[identity] = now
-        del current  # do not keep the objects during the sleep
-        await asyncio.sleep(_LOOK_EVERY)
+            if trouble.reason == UNREADABLE:
+                recoveries.warned.add(trouble.obj.uid)
+
+        del current, recovered  # do not keep the objects during the sleep
+        with ExitStack() as subscriptions:  # renewed each time, because informers come and go
+            for quarantine in quarantines():
+                subscriptions.enter_context(quarantine.subscribe(recoveries.on_change))
+            await asyncio.sleep(_LOOK_EVERY)
 
 
 def unreadable(entry: QuarantinedObject) -> Trouble:
@@ -202,15 +254,17 @@ def unreadable(entry: QuarantinedObject) -> Trouble:
 
 
 def _unreadable(entry: QuarantinedObject) -> str:
-    """Return the message for a quarantined object. The advice is left out if it would be truncated.
+    """Return the message for a quarantined object. If it is too long, leave out the reasons, or else the advice.
 
     It has no value, because the role `view` can read Events, even those of a custom resource that it cannot read.
     """
-    entry = evolve(entry, problems=tuple(map(_without_value, entry.problems)))
-    text = f"cannot be read and is withheld: {summarize(entry.problems, _name_field)}"
-    advice = fix_commands.advice(entry).sentence(" ; ")
-    whole = f"{text}. {advice}" if advice else text
-    return whole if len(whole.encode()) <= _MESSAGE else text
+    long, short = (
+        f"cannot be read and is withheld: {summarize_safely(entry.problems, with_reasons=with_reasons)}"
+        for with_reasons in (True, False)
+    )
+    advice = fix_commands.advice(evolve(entry, problems=tuple(map(_without_value, entry.problems)))).sentence(" ; ")
+    messages = [f"{long}. {advice}", f"{short}. {advice}", long] if advice else [long]
+    return next((message for message in messages if len(message.encode()) <= _MESSAGE), short)
 
 
 def _without_value(problem: Problem) -> Problem:
@@ -219,10 +273,3 @@ def _without_value(problem: Problem) -> Problem:
     # A fix command must still know whether the field exists, and whether it is an object.
     is_scalar = problem.value and not problem.value.startswith(("{", "["))
     return concealed(problem, MASK if is_scalar else problem.value, "")
-
-
-def _name_field(problem: Problem) -> str:
-    if not problem.path:
-        return problem.reason if isinstance(problem, KnownBadProblem) else "the operator's log has the reason"
-    text = f"{excerpt(problem.path_text)} is {'invalid' if problem.value else 'missing or invalid'}"
-    return f"{text} (expected: {problem.expected})" if problem.expected else text

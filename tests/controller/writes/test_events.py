@@ -162,7 +162,8 @@ async def test_invalid_object_event_omits_a_fix_command_that_is_too_long(server)
     spec = {f"wait{n}": "x" for n in range(7)}
     server.create(WEBSITES, website("b" * 250, **spec))
     entry = await quarantined(server, checks=[checks.duration(f"spec.{field}") for field in spec])
-    fields = "; ".join(f"spec.{field} is invalid (expected: a duration such as 10m)" for field in spec)
+    problem = "is invalid: not a duration: a number is missing (expected: a duration such as 10m)"
+    fields = "; ".join(f"spec.{field} {problem}" for field in spec)
     assert entry.fix_commands()
     assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {fields}"
 
